@@ -4,7 +4,7 @@ use crate::error::MountError;
 use crate::slice::{Mount, SPILLS};
 use runi_api::v1::Run;
 use runi_model::glob::{is_glob, literal_prefix};
-use runi_model::graph::Graph;
+use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{Pipeline, RecordFormat, scheme};
 use runi_model::name::slug;
 use std::collections::{BTreeMap, BTreeSet};
@@ -158,7 +158,7 @@ impl MountPlan {
 
         // A scenario of another herd must not take a changed file for a new one. Nothing else of
         // its state is shown.
-        let graph = Graph::new(
+        let graph = ScenarioGraph::new(
             pipelines
                 .iter()
                 .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
@@ -357,7 +357,7 @@ fn visit_local_paths(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use runi_model::ir::Origin;
+    use runi_model::ir::SourceOrigin;
 
     #[test]
     fn a_scenario_cannot_read_what_only_its_slice_has() {
@@ -377,12 +377,12 @@ mod tests {
         let read = |path: &str| {
             let source = serde_json::json!({ "source": { "location": { "path": path, "format": { "type": "parquet" } }, "contract": null } });
             let node = serde_json::json!({
-                "id": 0, "name": "a", "schema": [], "kind": source, "contract": null, "sensitive": [], "origin": Origin::default(),
+                "id": 0, "name": "a", "schema": [], "kind": source, "contract": null, "sensitive": [], "origin": SourceOrigin::default(),
             });
             let nodes = vec![serde_json::from_value(node).unwrap()];
             let pipeline = Pipeline {
                 nodes,
-                ..Pipeline::new("a", Origin::default(), "dev")
+                ..Pipeline::new("a", SourceOrigin::default(), "dev")
             };
             MountPlan::of(&pipeline, &Run::default(), "", &data).map(|mount_plan| mount_plan.mounts)
         };

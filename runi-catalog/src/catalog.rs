@@ -2,13 +2,14 @@
 
 use crate::summary::without_credentials;
 use runi_model::contract::{Contract, Mask};
-use runi_model::graph::Graph;
+use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{
-    ContractBinding, Location, Node, NodeKind, Pipeline, Route, SinkNode, SourceNode, path_in_place,
+    ContractBinding, DataLocation, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode,
+    SourceNode, path_in_location,
 };
 use runi_model::name::slug;
 use runi_model::schedule::Schedule;
-use runi_model::sql::Certainty;
+use runi_model::sql::LineageCertainty;
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,7 +65,7 @@ pub struct DatasetColumn {
     pub ty: DataType,
     pub mask: Option<Mask>,
     /// Whether `upstream` has exactly the columns from which its values come.
-    pub certainty: Certainty,
+    pub certainty: LineageCertainty,
     pub upstream: BTreeSet<ColumnAt>,
     pub downstream: BTreeSet<ColumnAt>,
 }
@@ -76,7 +77,7 @@ impl DatasetColumn {
             name: name.to_owned(),
             ty: ty.clone(),
             mask,
-            certainty: Certainty::Exact,
+            certainty: LineageCertainty::Exact,
             upstream,
             downstream,
         }
@@ -132,7 +133,7 @@ pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> Strin
             format!("{database}/{environment}_{table}")
         }
         _ if std::path::Path::new(path).starts_with(runi_state::DIRECTORY) => path.clone(),
-        (Some(outputs), ..) => path_in_place(outputs, path),
+        (Some(outputs), ..) => path_in_location(outputs, path),
     }
 }
 
@@ -149,7 +150,8 @@ fn sources_of<'p>(pipeline: &'p Pipeline, sink: &SinkNode) -> Vec<&'p str> {
             _ => {}
         }
     }
-    let is_read = |node: &Node| sink.route == Route::Invalid || reached.contains(&node.id);
+    let is_read =
+        |node: &PipelineNode| sink.route == RowRoute::Invalid || reached.contains(&node.id);
     pipeline
         .sources()
         .filter(|(node, _)| is_read(node))
@@ -200,7 +202,7 @@ impl Catalog {
                 [None, None],
             )
         });
-        let graph = Graph::new(
+        let graph = ScenarioGraph::new(
             writers
                 .chain(readers)
                 .map(|(read, paths)| (read, paths.into_iter().flatten())),
@@ -288,7 +290,7 @@ impl Catalog {
     }
 
     /// The position of the dataset of the scenario's herd at a location. Adds it if it is new.
-    fn add(&mut self, pipeline: &Pipeline, place: &str, location: &Location) -> usize {
+    fn add(&mut self, pipeline: &Pipeline, place: &str, location: &DataLocation) -> usize {
         let herd = pipeline.herd_in(&self.workspace);
         let id = dataset_id(&self.workspace, &self.environment, &herd, place);
         *self.by_id.entry(id.clone()).or_insert_with(|| {
@@ -306,7 +308,7 @@ impl Catalog {
     fn add_output(&mut self, pipeline: &Pipeline, sink: &SinkNode, place: &str) -> usize {
         let at = self.add(pipeline, place, &sink.location);
         if let Some(dataset) = self.datasets.get_mut(at) {
-            let is_quarantine = sink.route == Route::Invalid;
+            let is_quarantine = sink.route == RowRoute::Invalid;
             dataset.writer = Some(DatasetWriter {
                 scenario: pipeline.slug.clone(),
                 sink: sink.name.clone(),
@@ -324,7 +326,12 @@ impl Catalog {
     }
 
     /// Several sources may read an input. It has the first contract, and the columns of all.
-    fn add_input(&mut self, pipeline: &Pipeline, node: &Node, source: &SourceNode) -> usize {
+    fn add_input(
+        &mut self,
+        pipeline: &Pipeline,
+        node: &PipelineNode,
+        source: &SourceNode,
+    ) -> usize {
         let at = self.add(
             pipeline,
             &without_credentials(&source.location.path),

@@ -7,13 +7,15 @@ use crate::files;
 use crate::render::text::{elapsed, plural};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
-use runi_diff::git::{GitError, Repository};
-use runi_lang::workspace::manifest::{Purpose, Reading, Sigstore};
-use runi_lang::workspace::{FileTree, Manifest, Report, WorkingCopy, Workspace, manifest};
+use runi_diff::git::{GitError, GitRepository};
+use runi_lang::workspace::manifest::{ParsedManifest, SignaturePurpose, SigstoreSettings};
+use runi_lang::workspace::{
+    CheckReport, FileTree, WorkingCopy, Workspace, WorkspaceManifest, manifest,
+};
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use runi_sbom::{
     Artifact, ArtifactContents, ArtifactError, ArtifactLocation, ArtifactReference, BuildInputs,
     BuildOrigin, ContentsError, SourceCommit, TrustPolicy, Verification, VerificationCheck,
@@ -64,10 +66,10 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
             sources,
         }) => {
             let exit = workspace::exit_of_errors(&errors);
-            let report = Report {
+            let report = CheckReport {
                 diagnostics: errors,
                 sources,
-                ..Report::default()
+                ..CheckReport::default()
             };
             workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
             shell.status(
@@ -123,7 +125,7 @@ pub(crate) fn describe(artifact: &Artifact, location: &ArtifactLocation) -> serd
 
 /// The commit of the workspace, and the time that counts as the time of the build.
 fn origin(root: &Path) -> Result<BuildOrigin, CommandError> {
-    let commit = match Repository::discover(root) {
+    let commit = match GitRepository::discover(root) {
         Ok(repository) => repository
             .head()?
             .commit()
@@ -157,7 +159,7 @@ pub(crate) fn comes_from_its_commit(
     artifact: &Artifact,
     global: &Global,
 ) -> Result<bool, CommandError> {
-    let Ok(repository) = Repository::discover(&workspace::root(global)?) else {
+    let Ok(repository) = GitRepository::discover(&workspace::root(global)?) else {
         return Ok(false);
     };
     let Some(Ok(commit)) = artifact
@@ -194,7 +196,7 @@ pub(crate) fn comes_from_its_commit(
 
 /// The keys and the policy of the caller: those of a file, or else those of the workspace in the selected directory. Never those of the artifact.
 pub(crate) fn trust(policy: Option<&Path>, global: &Global) -> Result<TrustPolicy, CommandError> {
-    let Reading {
+    let ParsedManifest {
         manifest, has_name, ..
     } = read_settings(policy, global)?;
     let trusted_root = manifest
@@ -208,7 +210,7 @@ pub(crate) fn trust(policy: Option<&Path>, global: &Global) -> Result<TrustPolic
     Ok(TrustPolicy {
         workspace,
         keys: manifest.keys,
-        purpose: Purpose::Artifacts,
+        purpose: SignaturePurpose::Artifacts,
         policy: manifest.policy,
         trusted_root,
         today: today(),
@@ -216,11 +218,14 @@ pub(crate) fn trust(policy: Option<&Path>, global: &Global) -> Result<TrustPolic
 }
 
 /// The settings in the file of a policy, or else in `Runi.toml`. The paths in `[sigstore]` are absolute.
-pub(crate) fn settings(policy: Option<&Path>, global: &Global) -> Result<Manifest, CommandError> {
+pub(crate) fn settings(
+    policy: Option<&Path>,
+    global: &Global,
+) -> Result<WorkspaceManifest, CommandError> {
     Ok(read_settings(policy, global)?.manifest)
 }
 
-fn read_settings(policy: Option<&Path>, global: &Global) -> Result<Reading, CommandError> {
+fn read_settings(policy: Option<&Path>, global: &Global) -> Result<ParsedManifest, CommandError> {
     let path = match policy {
         Some(path) => global.directory().join(path),
         None => match WorkingCopy::find(global.directory()) {
@@ -232,7 +237,7 @@ fn read_settings(policy: Option<&Path>, global: &Global) -> Result<Reading, Comm
         },
     };
     let mut reading = read_manifest(&path)?;
-    let Sigstore {
+    let SigstoreSettings {
         trusted_root,
         signing_config,
     } = &mut reading.manifest.sigstore;
@@ -246,7 +251,7 @@ fn read_settings(policy: Option<&Path>, global: &Global) -> Result<Reading, Comm
 }
 
 /// A mistake in the policy must not weaken it.
-fn read_manifest(path: &Path) -> Result<Reading, CommandError> {
+fn read_manifest(path: &Path) -> Result<ParsedManifest, CommandError> {
     let reading = manifest::read(manifest::FILE, &files::read(path)?);
     match reading
         .diagnostics
@@ -404,7 +409,7 @@ fn last_run_file(artifact: &Artifact) -> String {
 }
 
 /// The version of this workspace that ran last in a directory.
-fn last_run(artifact: &Artifact, root: &Path) -> Result<Option<Version>, CommandError> {
+fn last_run(artifact: &Artifact, root: &Path) -> Result<Option<SemanticVersion>, CommandError> {
     let path = runi_state::readable_path(root, &last_run_file(artifact))?;
     if !path.exists() {
         return Ok(None);

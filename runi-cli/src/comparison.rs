@@ -3,13 +3,13 @@
 use crate::cli::Global;
 use crate::error::CommandError;
 use crate::workspace;
-use runi_diff::git::Repository;
-use runi_diff::{CompareOptions, Diff, LiveDrift, Request};
+use runi_diff::git::GitRepository;
+use runi_diff::{CompareOptions, DiffRequest, LiveDrift, WorkspaceDiff};
 use runi_engine::run::scenario_digest;
 use runi_lang::workspace::{FileTree, WorkingCopy, Workspace};
-use runi_model::contract::History;
+use runi_model::contract::CompatibilityHistory;
 use runi_model::ir::Pipeline;
-use runi_model::scalar::{Date, Version};
+use runi_model::scalar::{Date, SemanticVersion};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(crate) struct Options {
     /// Overrides the history in `@compatibility` of each contract.
-    pub history: Option<History>,
+    pub history: Option<CompatibilityHistory>,
     /// The environment whose data is queried. Empty for the selected one.
     pub with_data: Option<String>,
     /// Whether the actual columns of sources are compared with their contracts.
@@ -27,16 +27,16 @@ pub(crate) struct Options {
 }
 
 pub(crate) struct Comparison {
-    pub diff: Diff,
+    pub diff: WorkspaceDiff,
     pub workspace: String,
     /// The workspace's directory in the repository, with a trailing `/`.
     pub prefix: String,
     /// The workspace's version in the base.
-    pub version_before: Option<Version>,
+    pub version_before: Option<SemanticVersion>,
 }
 
 pub(crate) fn compare(
-    request: &Request,
+    request: &DiffRequest,
     options: &Options,
     global: &Global,
 ) -> Result<Comparison, CommandError> {
@@ -93,7 +93,7 @@ pub(crate) fn compare(
 /// The slugs of the scenarios that write other rows than in the base of a comparison, or that are new. If the base does not have the selected
 /// environment, the default one counts.
 pub(crate) fn changed_scenarios(
-    request: &Request,
+    request: &DiffRequest,
     global: &Global,
 ) -> Result<Vec<String>, CommandError> {
     let pair = request.open(&root(request, global)?)?;
@@ -131,10 +131,11 @@ pub(crate) fn changed_scenarios(
 
 /// A workspace's directory in its repository, with a trailing `/`. Empty at the root, and without a repository.
 pub(crate) fn prefix(root: &Path) -> String {
-    Repository::discover(root).map_or_else(|_| String::new(), |repository| prefix_in(&repository))
+    GitRepository::discover(root)
+        .map_or_else(|_| String::new(), |repository| prefix_in(&repository))
 }
 
-fn prefix_in(repository: &Repository) -> String {
+fn prefix_in(repository: &GitRepository) -> String {
     match repository.prefix() {
         "" => String::new(),
         folder => format!("{folder}/"),
@@ -142,13 +143,13 @@ fn prefix_in(repository: &Repository) -> String {
 }
 
 /// The directory to compare in. A bare repository has no `Runi.toml` on disk, and two paths can be compared without a workspace.
-fn root(request: &Request, global: &Global) -> Result<PathBuf, CommandError> {
+fn root(request: &DiffRequest, global: &Global) -> Result<PathBuf, CommandError> {
     let start = global.directory();
     if let Some(root) = WorkingCopy::find(start) {
         return Ok(root);
     }
-    let is_bare = Repository::discover(start).is_ok_and(|repository| repository.is_bare());
-    if is_bare || matches!(request, Request::Paths(..)) {
+    let is_bare = GitRepository::discover(start).is_ok_and(|repository| repository.is_bare());
+    if is_bare || matches!(request, DiffRequest::Paths(..)) {
         Ok(start.to_owned())
     } else {
         workspace::root(global)

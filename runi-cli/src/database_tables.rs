@@ -1,51 +1,51 @@
 //! Makes contracts from the tables of PostgreSQL, MySQL, SQLite, DuckDB and Snowflake.
 
 use crate::error::CommandError;
-use runi_connectors::postgres::Postgres;
-use runi_connectors::sql::Databases;
-use runi_interop::import::{Format as ImportFormat, Input, Options, import};
-use runi_interop::{Imported, table_contracts};
+use runi_connectors::postgres::PostgresConnector;
+use runi_connectors::sql::SqlConnector;
+use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
+use runi_interop::{ImportedContracts, table_contracts};
 use runi_io::secret::SecretOrigins;
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::{Format, Location, POSTGRES, System, TableName};
+use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, StorageFormat, TableName};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
 /// The contracts of some tables, and the name of the contract of each table in the database.
-pub(crate) type Contracts = (Imported, BTreeMap<TableName, String>);
+pub(crate) type Contracts = (ImportedContracts, BTreeMap<TableName, String>);
 
 /// A placeholder for the name of a table, where only the database matters.
 const ANY: &str = "any";
 
 /// The system of a database file. `None` for all other paths.
-pub(crate) fn system_of(path: &Path) -> Option<System> {
+pub(crate) fn system_of(path: &Path) -> Option<DatabaseSystem> {
     let mut start = [0; 16];
     // A pipe would lose these bytes.
     path.is_file()
         .then(|| File::open(path)?.read_exact(&mut start))?
         .ok()?;
-    System::of_file(&start)
+    DatabaseSystem::of_file(&start)
 }
 
 /// The table of a path such as `/data/shop.db/orders`. `None` unless it starts with a database file.
-pub(crate) fn table_in_file(path: &str) -> Option<Location> {
+pub(crate) fn table_in_file(path: &str) -> Option<DataLocation> {
     let (file, table) = path.rsplit_once('/')?;
-    Location::in_file(system_of(file.as_ref())?, file, table)
+    DataLocation::in_file(system_of(file.as_ref())?, file, table)
 }
 
 /// Reads the tables with these names, or all of them. `None` if `url` is not the address of a database of MySQL or Snowflake.
 pub(crate) fn of_server(
-    databases: &Databases,
+    databases: &SqlConnector,
     connection: &str,
     url: &str,
     names: &[String],
-    options: &Options,
+    options: &ImportOptions,
 ) -> Option<Result<Contracts, CommandError>> {
-    let any = Location::in_database(url, connection, ANY)
-        .filter(|any| matches!(any.format, Format::Database { .. }))?;
-    let system = System::parse(any.format.name())?;
+    let any = DataLocation::in_database(url, connection, ANY)
+        .filter(|any| matches!(any.format, StorageFormat::Database { .. }))?;
+    let system = DatabaseSystem::parse(any.format.name())?;
     let whole = |name: &String| {
         system
             .table(name)
@@ -62,25 +62,25 @@ pub(crate) fn of_server(
 
 /// Reads all tables of a file, which need not be in a workspace.
 pub(crate) fn of_file(
-    system: System,
+    system: DatabaseSystem,
     path: &Path,
     shown: &str,
-    options: &Options,
+    options: &ImportOptions,
 ) -> Result<Contracts, CommandError> {
     let path = std::path::absolute(path)
         .map_err(CommandError::io("use", path))?
         .to_string_lossy()
         .replace('\\', "/");
     let scratch = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
-    let databases = Databases::new(
+    let databases = SqlConnector::new(
         BTreeMap::new(),
         SecretOrigins::new(),
         scratch.path().to_owned(),
     );
 
-    let any = Location::new(
+    let any = DataLocation::new(
         format!("{path}/{ANY}"),
-        Format::Database {
+        StorageFormat::Database {
             system,
             connection: None,
         },
@@ -89,11 +89,11 @@ pub(crate) fn of_file(
 }
 
 fn contracts(
-    databases: &Databases,
-    any: &Location,
+    databases: &SqlConnector,
+    any: &DataLocation,
     shown: &str,
     names: &[String],
-    options: &Options,
+    options: &ImportOptions,
 ) -> Result<Contracts, CommandError> {
     let definitions = databases.definitions(any)?;
     let known: Vec<String> = definitions.keys().map(ToString::to_string).collect();
@@ -131,7 +131,7 @@ fn contracts(
         .filter(|(table, _)| names.is_empty() || names.contains(&table.to_string()))
         .map(|(_, sql)| sql)
         .collect();
-    let options = Options {
+    let options = ImportOptions {
         dialect: Some(any.format.name().to_owned()),
         tables,
         ..options.clone()
@@ -140,7 +140,7 @@ fn contracts(
     Ok((
         import(
             ImportFormat::Sql,
-            &Input {
+            &ImportInput {
                 name: shown,
                 bytes: text.as_bytes(),
                 path: None,
@@ -153,21 +153,21 @@ fn contracts(
 
 /// The contracts of `tables` in PostgreSQL.
 pub(crate) fn of_postgres(
-    database: &Postgres,
+    database: &PostgresConnector,
     connection: &str,
     tables: &[TableName],
-    options: Options,
+    options: ImportOptions,
 ) -> Result<Contracts, CommandError> {
     let definitions = database.definitions(connection, tables)?;
     // All tables count, so that a contract has the same name whichever of them are chosen.
-    let options = Options {
+    let options = ImportOptions {
         dialect: Some(POSTGRES.to_owned()),
         tables: table_contracts(&database.tables(connection, &[])?),
         ..options
     };
     let imported = import(
         ImportFormat::Sql,
-        &Input {
+        &ImportInput {
             name: connection,
             bytes: definitions.as_bytes(),
             path: None,

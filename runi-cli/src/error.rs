@@ -6,7 +6,7 @@ use runi_engine::EngineError;
 use runi_engine::run::UnknownSinkError;
 use runi_interop::generate::GenerateError;
 use runi_interop::{ExportError, ImportError};
-use runi_io::{Blame, StorageError};
+use runi_io::{ErrorCategory, StorageError};
 use runi_lang::select::SelectError;
 use runi_lang::workspace::OpenError;
 use runi_model::diagnostic::Diagnostic;
@@ -121,7 +121,7 @@ impl CommandError {
 
     /// A file of the workspace that cannot be read.
     pub(crate) fn unreadable(error: &Diagnostic) -> Self {
-        Self::environment(format!("`{}`: {}", error.place.path, error.message))
+        Self::environment(format!("`{}`: {}", error.span.path, error.message))
             .explained(&error.code)
     }
 
@@ -160,20 +160,20 @@ impl From<MissingFeature> for CommandError {
     }
 }
 
-impl From<Blame> for Exit {
-    fn from(blame: Blame) -> Self {
-        match blame {
-            Blame::Data => Self::Problems,
-            Blame::Environment => Self::Environment,
-            Blame::Rival => Self::Refused,
-            Blame::Interrupted => Self::Interrupted,
+impl From<ErrorCategory> for Exit {
+    fn from(category: ErrorCategory) -> Self {
+        match category {
+            ErrorCategory::Data => Self::Problems,
+            ErrorCategory::Environment => Self::Environment,
+            ErrorCategory::Rival => Self::Refused,
+            ErrorCategory::Interrupted => Self::Interrupted,
         }
     }
 }
 
 impl From<&EngineError> for CommandError {
     fn from(error: &EngineError) -> Self {
-        Self::new(error.blame().into(), error.to_string()).explained(error.code())
+        Self::new(error.category().into(), error.to_string()).explained(error.code())
     }
 }
 

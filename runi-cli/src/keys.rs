@@ -5,7 +5,9 @@
 use crate::comparison::today;
 use crate::error::CommandError;
 use crate::files;
-use runi_lang::workspace::manifest::{Identity, Manifest, Purpose, Sigstore, TrustedKey};
+use runi_lang::workspace::manifest::{
+    KeylessIdentity, SignaturePurpose, SigstoreSettings, TrustedKey, WorkspaceManifest,
+};
 use runi_model::diagnostics::artifacts::UNUSABLE_KEY;
 use runi_sbom::{ArtifactSigner, IdentitySigner, PublicKey, SigningKey};
 use std::collections::BTreeMap;
@@ -53,8 +55,8 @@ pub(crate) fn create() -> Result<SigningKey, CommandError> {
 pub(crate) fn load(
     name: Option<&str>,
     option: &str,
-    purpose: Purpose,
-    settings: &Manifest,
+    purpose: SignaturePurpose,
+    settings: &WorkspaceManifest,
 ) -> Result<(String, ArtifactSigner), CommandError> {
     let found = find(name, option, purpose, settings)?;
     let owner = settings.keys.get(&found.0).map(|key| &key.owner);
@@ -75,8 +77,8 @@ pub(crate) fn load(
 fn find(
     name: Option<&str>,
     option: &str,
-    purpose: Purpose,
-    settings: &Manifest,
+    purpose: SignaturePurpose,
+    settings: &WorkspaceManifest,
 ) -> Result<(String, ArtifactSigner), CommandError> {
     let trusted = &settings.keys;
     if let Some((name, identity)) =
@@ -124,13 +126,16 @@ fn find(
 }
 
 /// Signs with the identity that this machine has.
-fn login(identity: &Identity, settings: &Manifest) -> Result<ArtifactSigner, CommandError> {
+fn login(
+    identity: &KeylessIdentity,
+    settings: &WorkspaceManifest,
+) -> Result<ArtifactSigner, CommandError> {
     let read = |path: &Option<String>| {
         path.as_ref()
             .map(|path| files::read(Path::new(path)))
             .transpose()
     };
-    let Sigstore {
+    let SigstoreSettings {
         trusted_root,
         signing_config,
     } = &settings.sigstore;
@@ -144,7 +149,7 @@ fn login(identity: &Identity, settings: &Manifest) -> Result<ArtifactSigner, Com
 fn choose(
     trusted: &BTreeMap<String, TrustedKey>,
     option: &str,
-    purpose: Purpose,
+    purpose: SignaturePurpose,
 ) -> Result<String, CommandError> {
     let is_valid = |key: &TrustedKey| key.objection(purpose, today()).is_none();
     // Only CI systems have identities that need no login.

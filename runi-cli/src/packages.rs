@@ -4,7 +4,7 @@ use crate::artifact;
 use crate::cli::Global;
 use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, Tone};
-use runi_lang::workspace::manifest::{PackageSource, Purpose};
+use runi_lang::workspace::manifest::{PackageSource, SignaturePurpose};
 use runi_model::diagnostics::artifacts::{NOT_VERIFIED, PACKAGE_CHANGED};
 use runi_package::{FetchedPackage, PackageError};
 use runi_sbom::TrustPolicy;
@@ -20,7 +20,7 @@ pub(crate) fn trust(
 
     let trust = TrustPolicy {
         workspace: None,
-        purpose: Purpose::Packages,
+        purpose: SignaturePurpose::Packages,
         ..artifact::trust(None, global)?
     };
     Ok((!trust.keys.is_empty()).then_some(trust))
@@ -31,7 +31,7 @@ pub(crate) fn print_warnings(fetched: &FetchedPackage, source: &PackageSource, s
         shell.status(
             Tone::Warn,
             "Skipped",
-            &format!("`{}`: {}", skipped.place.path, skipped.message),
+            &format!("`{}`: {}", skipped.span.path, skipped.message),
         );
     }
 

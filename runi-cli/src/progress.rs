@@ -3,7 +3,7 @@
 use crate::render::text::number;
 use crate::shell::Shell;
 use indicatif::{ProgressBar, ProgressStyle};
-use runi_engine::run::Progress;
+use runi_engine::run::InputProgress;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::JoinHandle;
@@ -20,7 +20,7 @@ pub(crate) struct ProgressThread {
 
 impl ProgressThread {
     /// Starts the thread, unless the bar would not be visible.
-    pub(crate) fn start(shell: &Shell, name: &str, progress: &Arc<Progress>) -> Self {
+    pub(crate) fn start(shell: &Shell, name: &str, progress: &Arc<InputProgress>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         if !shell.shows_progress() {
             return Self { stop, thread: None };
@@ -43,7 +43,7 @@ impl Drop for ProgressThread {
     }
 }
 
-fn draw(name: &str, progress: &Progress, stop: &AtomicBool) {
+fn draw(name: &str, progress: &InputProgress, stop: &AtomicBool) {
     let start = Instant::now();
     let mut bar: Option<ProgressBar> = None;
     while !stop.load(Relaxed) {

@@ -3,7 +3,7 @@
 use crate::render::text::plural;
 use crate::shell::Shell;
 use crate::workspace;
-use runi_engine::run::Progress;
+use runi_engine::run::InputProgress;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
@@ -138,7 +138,7 @@ impl<'a> Exports<'a> {
         }
     }
 
-    pub(crate) fn started(&mut self, pipeline: &Pipeline, progress: &Progress) {
+    pub(crate) fn started(&mut self, pipeline: &Pipeline, progress: &InputProgress) {
         match &mut self.open {
             Some(OpenRun {
                 attempt: attempt @ None,

@@ -1,11 +1,11 @@
 //! The brokers of an environment, and contracts for their topics.
 
 use crate::error::CommandError;
-use runi_connectors::kafka::{Described, Kafka};
-use runi_interop::import::{Format, Input, Options, import};
-use runi_interop::{Imported, contract_name};
+use runi_connectors::kafka::{KafkaConnector, TopicDescription};
+use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
+use runi_interop::{ImportedContracts, contract_name};
 use runi_lang::workspace::Workspace;
-use runi_model::ir::{Brokers, Location, MessageFormat, Topic};
+use runi_model::ir::{DataLocation, KafkaUrl, MessageFormat, TopicOptions};
 use std::path::{Component, Path};
 
 /// The number of JSON messages from which a contract is guessed.
@@ -17,15 +17,15 @@ pub(crate) fn has_connection(workspace: &Workspace, name: &str) -> bool {
         .environment()
         .connections
         .get(name)
-        .is_some_and(|connection| Brokers::parse(&connection.url).is_some())
+        .is_some_and(|connection| KafkaUrl::parse(&connection.url).is_some())
 }
 
 /// The place of a topic, with the format that the registry has for it.
 pub(crate) fn location(
-    kafka: &Kafka,
+    kafka: &KafkaConnector,
     connection: &str,
     topic: &str,
-) -> Result<Location, CommandError> {
+) -> Result<DataLocation, CommandError> {
     kafka
         .location(connection, topic)?
         .ok_or_else(|| invalid_name(topic))
@@ -38,16 +38,16 @@ fn invalid_name(topic: &str) -> CommandError {
 
 /// The contract of a topic, which has its name, and the format of its messages. `None` if it has neither a schema nor JSON objects.
 pub(crate) fn contract(
-    kafka: &Kafka,
+    kafka: &KafkaConnector,
     connection: &str,
     topic: &str,
-    options: &Options,
-) -> Result<Option<(Imported, MessageFormat)>, CommandError> {
-    if !Topic::is_name(topic) {
+    options: &ImportOptions,
+) -> Result<Option<(ImportedContracts, MessageFormat)>, CommandError> {
+    if !TopicOptions::is_name(topic) {
         return Err(invalid_name(topic));
     }
 
-    let mut options = Options {
+    let mut options = ImportOptions {
         name: options.name.clone().or_else(|| Some(contract_name(topic))),
         rows: Some(SAMPLE),
         ..options.clone()
@@ -58,15 +58,15 @@ pub(crate) fn contract(
 
     // One more message tells the importer that it has only seen a part.
     let (format, source, text) = match kafka.describe(connection, topic, SAMPLE as usize + 1)? {
-        Described::Json(lines) if lines.is_empty() => return Ok(None),
-        Described::Json(lines) => {
+        TopicDescription::Json(lines) if lines.is_empty() => return Ok(None),
+        TopicDescription::Json(lines) => {
             runi_state::create_private_directory(&path)
                 .map_err(CommandError::io("create", &path))?;
             let path = path.join("messages.jsonl");
             std::fs::write(&path, lines).map_err(CommandError::io("write", &path))?;
             let mut imported = import(
-                Format::Json,
-                &Input {
+                ImportFormat::Json,
+                &ImportInput {
                     name: topic,
                     bytes: &[],
                     path: Some(&path),
@@ -81,7 +81,7 @@ pub(crate) fn contract(
                 .for_each(|contract| contract.keys.clear());
             return Ok(Some((imported, MessageFormat::Json)));
         }
-        Described::Avro(schemas) => {
+        TopicDescription::Avro(schemas) => {
             let main = schemas
                 .last()
                 .and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
@@ -94,7 +94,7 @@ pub(crate) fn contract(
             // A union defines several types, and its later branches may use the earlier ones.
             (
                 MessageFormat::Avro,
-                Format::Avro,
+                ImportFormat::Avro,
                 if schemas.len() == 1 {
                     schemas.concat()
                 } else {
@@ -102,7 +102,7 @@ pub(crate) fn contract(
                 },
             )
         }
-        Described::Protobuf {
+        TopicDescription::Protobuf {
             text,
             message,
             imports,
@@ -111,13 +111,13 @@ pub(crate) fn contract(
             if options.types.is_empty() {
                 options.types.extend(message);
             }
-            (MessageFormat::Protobuf, Format::Protobuf, text)
+            (MessageFormat::Protobuf, ImportFormat::Protobuf, text)
         }
     };
 
     let mut imported = import(
         source,
-        &Input {
+        &ImportInput {
             name: topic,
             bytes: text.as_bytes(),
             path: Some(&path),

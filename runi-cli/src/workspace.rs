@@ -6,17 +6,17 @@ use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use runi_connectors::{ConnectorSettings, Login, all_connectors};
+use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
 use runi_engine::run::RunOptions;
-use runi_io::connector::{Connectors, OwnPlace};
+use runi_io::connector::{Connectors, OwnLocation};
 use runi_io::secret::{SecretOrigin, SecretOrigins};
 use runi_lang::workspace::{
-    Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace,
+    CheckReport, Environment, OpenError, RunnableScenarios, SecretSource, WorkingCopy, Workspace,
 };
 use runi_model::diagnostic::{Diagnostic, Severity, render};
 use runi_model::diagnostics::sinks::PARTIAL_ROWS;
 use runi_model::diagnostics::workspace::{MISPLACED_FILE, UNREADABLE_FILE};
-use runi_model::ir::{Format, Location, Pipeline};
+use runi_model::ir::{DataLocation, Pipeline, StorageFormat};
 use runi_model::sql::SqlEngine;
 use runi_sql::DataFusionEngine;
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ pub(crate) fn open(global: &Global) -> Result<Workspace, CommandError> {
 }
 
 /// Opens the workspace in the selected environment, and checks it.
-pub(crate) fn check(global: &Global) -> Result<(Workspace, Report), CommandError> {
+pub(crate) fn check(global: &Global) -> Result<(Workspace, CheckReport), CommandError> {
     let mut workspace = open(global)?;
     if !global.variables.is_empty() {
         workspace = workspace.with_variables(global.variables.clone())?;
@@ -97,7 +97,7 @@ pub(crate) fn select(
     keep_going: bool,
     json: bool,
     shell: &Shell,
-) -> Result<(Workspace, Runnable), CommandError> {
+) -> Result<(Workspace, RunnableScenarios), CommandError> {
     let (workspace, mut report) = check(global)?;
     let selected = workspace.runnable(&*engine(), &report, selectors, keep_going)?;
 
@@ -126,7 +126,7 @@ pub(crate) fn select(
     for found in report
         .diagnostics
         .iter()
-        .filter(|found| found.code == PARTIAL_ROWS.id && is_selected(&found.place.path))
+        .filter(|found| found.code == PARTIAL_ROWS.id && is_selected(&found.span.path))
     {
         diagnostic::print(
             std::slice::from_ref(found),
@@ -197,9 +197,9 @@ pub(crate) fn connectors(global: &Global, workspace: &Workspace, root: &Path) ->
 }
 
 /// Where the workspace's environment writes, if it has a place of its own.
-pub(crate) fn own_place(workspace: &Workspace) -> Option<OwnPlace> {
+pub(crate) fn own_place(workspace: &Workspace) -> Option<OwnLocation> {
     let environment = workspace.environment();
-    environment.outputs.clone().map(|path| OwnPlace {
+    environment.outputs.clone().map(|path| OwnLocation {
         path,
         environment: environment.name.clone(),
     })
@@ -219,10 +219,10 @@ pub(crate) fn connector_settings(
     for (name, connection) in environment.connections.clone() {
         if let Some(url) = connection.registry {
             let password = connection.registry_password;
-            schema_registries.insert(name.clone(), Login { url, password });
+            schema_registries.insert(name.clone(), DatabaseLogin { url, password });
         }
         let (url, password) = (connection.url, connection.password);
-        connections.insert(name, Login { url, password });
+        connections.insert(name, DatabaseLogin { url, password });
     }
 
     ConnectorSettings {
@@ -244,15 +244,15 @@ pub(crate) fn data_location(
     global: &Global,
     data: &str,
     key: Option<&String>,
-) -> Result<Location, CommandError> {
+) -> Result<DataLocation, CommandError> {
     let path = std::path::absolute(global.directory().join(data))
         .map_err(CommandError::io("use", data))?;
     let text = path.to_string_lossy().replace('\\', "/");
     let location = match crate::database_tables::table_in_file(&text)
-        .or_else(|| Location::from_path(&*text))
+        .or_else(|| DataLocation::from_path(&*text))
     {
         Some(location) => location,
-        None if path.is_dir() => Location::new(text, Format::Delta),
+        None if path.is_dir() => DataLocation::new(text, StorageFormat::Delta),
         None => {
             return Err(CommandError::usage(format!("the format of `{}` cannot be detected", path.display()))
                 .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file, the directory of a Delta table, or a table of a database file: `shop.db/orders`"));
@@ -260,13 +260,13 @@ pub(crate) fn data_location(
     };
 
     match (location.format, key) {
-        (Format::Parquet { .. }, key) => Ok(Location::new(
+        (StorageFormat::Parquet { .. }, key) => Ok(DataLocation::new(
             location.path,
-            Format::Parquet {
+            StorageFormat::Parquet {
                 encryption_key: key.cloned(),
             },
         )),
-        (format, None) => Ok(Location::new(location.path, format)),
+        (format, None) => Ok(DataLocation::new(location.path, format)),
         (_, Some(_)) => {
             Err(CommandError::usage("only Parquet files can be encrypted")
                 .hint("remove `--file-key`"))
@@ -274,14 +274,14 @@ pub(crate) fn data_location(
     }
 }
 
-pub(crate) fn diagnostics_json(report: &Report) -> serde_json::Value {
+pub(crate) fn diagnostics_json(report: &CheckReport) -> serde_json::Value {
     render::json_value(&report.diagnostics, &report.sources)
 }
 
 /// Prints diagnostics: machine-readable formats to stdout, text to stderr. `prefix` is the workspace's directory in its repository, because
 /// paths in SARIF and on GitHub are relative to the repository.
 pub(crate) fn print_diagnostics(
-    report: &Report,
+    report: &CheckReport,
     format: DiagnosticFormat,
     prefix: &str,
     shell: &Shell,
@@ -314,7 +314,7 @@ pub(crate) fn print_diagnostics(
 }
 
 /// Such as `1 error, 2 warnings`.
-pub(crate) fn count_problems(report: &Report) -> String {
+pub(crate) fn count_problems(report: &CheckReport) -> String {
     let count = |severity, unit| plural(report.count(severity) as u64, unit);
     let notes = if report.count(Severity::Note) > 0 {
         format!(", {}", count(Severity::Note, "note"))
@@ -328,7 +328,7 @@ pub(crate) fn count_problems(report: &Report) -> String {
     )
 }
 
-pub(crate) fn exit_code(report: &Report, deny_warnings: bool) -> Exit {
+pub(crate) fn exit_code(report: &CheckReport, deny_warnings: bool) -> Exit {
     match () {
         () if report.has_errors() => exit_of_errors(&report.diagnostics),
         () if deny_warnings && report.count(Severity::Warning) > 0 => Exit::Problems,
@@ -353,11 +353,11 @@ fn is_unreadable(error: &Diagnostic) -> bool {
 ///
 /// # Errors
 /// When one of them cannot be read.
-pub(crate) fn require_readable(report: &Report, extension: &str) -> Result<(), CommandError> {
+pub(crate) fn require_readable(report: &CheckReport, extension: &str) -> Result<(), CommandError> {
     match report
         .diagnostics
         .iter()
-        .find(|error| is_unreadable(error) && error.place.path.ends_with(extension))
+        .find(|error| is_unreadable(error) && error.span.path.ends_with(extension))
     {
         Some(error) => Err(CommandError::unreadable(error)),
         None => Ok(()),

@@ -8,13 +8,13 @@
 //! # Example
 //!
 //! ```
-//! use runi_model::ir::{Format, Location};
+//! use runi_model::ir::{StorageFormat, DataLocation};
 //!
 //! let connectors = runi_connectors::file_connectors();
 //!
 //! // A Delta table commits a checkpoint with its rows. A Parquet file cannot.
-//! let table = connectors.get(&Location::new("s3://lake/orders", Format::Delta))?;
-//! let file = connectors.get(&Location::new("out/orders.parquet", Format::parquet()))?;
+//! let table = connectors.get(&DataLocation::new("s3://lake/orders", StorageFormat::Delta))?;
+//! let file = connectors.get(&DataLocation::new("out/orders.parquet", StorageFormat::parquet()))?;
 //! assert!(table.checkpoints().is_some() && file.checkpoints().is_none());
 //! # Ok::<(), runi_io::StorageError>(())
 //! ```
@@ -30,5 +30,5 @@ pub mod postgres;
 mod registration;
 pub mod sql;
 
-pub use common::connections::Login;
+pub use common::connections::DatabaseLogin;
 pub use registration::{ConnectorSettings, SecretResolver, all_connectors, file_connectors};

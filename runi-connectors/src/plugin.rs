@@ -6,13 +6,13 @@
 use crate::common::staged;
 use arrow::ipc::reader::FileReader;
 use runi_formats::plugin::rows::{encode, wrong};
-use runi_formats::plugin::{Pages, check_reads};
+use runi_formats::plugin::{PluginPages, check_reads};
 use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee};
 use runi_io::secret::{SecretOrigin, SecretOrigins, password};
-use runi_io::sink::{Ending, Sink, SinkSpec, TransactionalSink};
+use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{OpenSource, ReadOptions, Source, SourceSpec};
-use runi_model::ir::{Format, Location, PLUGIN, Plugin, PluginType};
+use runi_model::ir::{DataLocation, PLUGIN, Plugin, PluginType, StorageFormat};
 use runi_model::lock;
 use runi_plugin::{PluginError, PluginHost, PluginRequest};
 use serde::{Deserialize, Serialize};
@@ -27,17 +27,17 @@ use std::sync::{Arc, Mutex, Weak};
 const BATCH_ROWS: usize = 8192;
 
 /// The connectors of the plugins of a workspace.
-pub struct Plugins {
+pub struct PluginConnector {
     plugins: Vec<Arc<Plugin>>,
     origin: Box<FindSecret>,
     root: PathBuf,
     /// The sources that are open. A run may open one twice, and must get the same rows.
-    open: Mutex<Vec<(Location, Weak<Pages>)>>,
+    open: Mutex<Vec<(DataLocation, Weak<PluginPages>)>>,
 }
 
 type FindSecret = dyn Fn(&str) -> Option<SecretOrigin> + Send + Sync;
 
-impl fmt::Debug for Plugins {
+impl fmt::Debug for PluginConnector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Plugins")
             .field("plugins", &self.plugins)
@@ -46,13 +46,13 @@ impl fmt::Debug for Plugins {
 }
 
 /// A connector with its options and secrets.
-struct Connection<'a> {
+struct PluginConnection<'a> {
     used: &'a PluginType,
     host: PluginHost,
     options: Vec<(String, String)>,
 }
 
-impl Connection<'_> {
+impl PluginConnection<'_> {
     fn options_with(&self, name: &str, value: Option<&String>) -> Vec<(String, String)> {
         self.options
             .iter()
@@ -70,7 +70,7 @@ impl Connection<'_> {
     }
 }
 
-impl Plugins {
+impl PluginConnector {
     /// `origin` tells where a secret comes from, by its reference. `root` is the workspace.
     #[must_use]
     pub fn new(
@@ -87,7 +87,10 @@ impl Plugins {
     }
 
     /// The code and the hosts are always those of the workspace. So a plugin that was corrected completes the publish at which it has failed.
-    fn connect<'a>(&self, location: &'a Location) -> Result<Connection<'a>, StorageError> {
+    fn connect<'a>(
+        &self,
+        location: &'a DataLocation,
+    ) -> Result<PluginConnection<'a>, StorageError> {
         let missing = || StorageError::NoConnector {
             path: location.path.clone(),
         };
@@ -118,14 +121,14 @@ impl Plugins {
             ));
         }
 
-        Ok(Connection {
+        Ok(PluginConnection {
             used,
             host: PluginHost::new(Arc::clone(plugin)),
-            options: runi_formats::plugin::options(used, more),
+            options: runi_formats::plugin::plugin_options(used, more),
         })
     }
 
-    fn fetch(&self, spec: &SourceSpec<'_>) -> Result<Pages, StorageError> {
+    fn fetch(&self, spec: &SourceSpec<'_>) -> Result<PluginPages, StorageError> {
         let (connection, path) = (self.connect(spec.location)?, &spec.location.path);
         check_reads(spec, connection.used)?;
         if path.contains('*') {
@@ -135,7 +138,10 @@ impl Plugins {
             ));
         }
 
-        let (name, mut pages) = (format!("{}.read", connection.used.name), Pages::new()?);
+        let (name, mut pages) = (
+            format!("{}.read", connection.used.name),
+            PluginPages::new()?,
+        );
         let failed = |error| StorageError::Plugin {
             reading: Some((spec.name.to_owned(), path.clone())),
             error: Box::new(connection.without_secrets(error)),
@@ -173,27 +179,27 @@ impl Plugins {
         Err(StorageError::Interrupted)
     }
 
-    fn deliver(&self, plan: Plan) -> Result<Ending, StorageError> {
+    fn deliver(&self, plan: PluginCommitPlan) -> Result<CommitOutcome, StorageError> {
         let unreadable = || StorageError::io("read", &plan.file);
         // A journal stays while any of its outputs fails, and each run carries it out again.
         let receipt = runi_state::path_without_links(&self.root, &plan.file)
             .map_err(unreadable())?
             .with_extension("delivered");
         if receipt.exists() {
-            return Ok(Ending::Published);
+            return Ok(CommitOutcome::Published);
         }
 
         let Some(file) =
             staged::unchanged(&self.root, &plan.file, &plan.digest).map_err(unreadable())?
         else {
-            return Ok(Ending::refused(
+            return Ok(CommitOutcome::refused(
                 "was not written: its staged rows are gone, or were changed",
             ));
         };
 
         let connection = self.connect(&plan.location)?;
         let (name, mut number) = (format!("{}.write", connection.used.name), 0);
-        let damaged = || StorageError::engine(format!("cannot read `{}`", plan.file));
+        let damaged = || StorageError::context(format!("cannot read `{}`", plan.file));
         for rows in FileReader::try_new_buffered(file, None).map_err(damaged())? {
             let rows = rows.map_err(damaged())?;
             for start in (0..rows.num_rows()).step_by(BATCH_ROWS) {
@@ -215,12 +221,12 @@ impl Plugins {
         if let Err(error) = File::create_new(&receipt) {
             tracing::warn!(%error, "cannot note that rows were delivered");
         }
-        Ok(Ending::Published)
+        Ok(CommitOutcome::Published)
     }
 }
 
-impl From<Plugins> for Connector {
-    fn from(inner: Plugins) -> Self {
+impl From<PluginConnector> for Connector {
+    fn from(inner: PluginConnector) -> Self {
         let inner = Arc::new(inner);
         Self::new(PLUGIN, |location| location.scheme() == Some(PLUGIN))
             .with_source(inner.clone())
@@ -228,7 +234,7 @@ impl From<Plugins> for Connector {
     }
 }
 
-impl Source for Plugins {
+impl Source for PluginConnector {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
@@ -266,15 +272,18 @@ impl Source for Plugins {
     }
 }
 
-impl TransactionalSink for Plugins {
-    type Prepared = Plan;
+impl TransactionalSink for PluginConnector {
+    type Prepared = PluginCommitPlan;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<Plan>>, StorageError> {
+    fn begin(
+        &self,
+        spec: &SinkSpec<'_>,
+    ) -> Result<Box<dyn SinkWriter<PluginCommitPlan>>, StorageError> {
         // After the decision of the run, a missing secret or program would block the output until somebody corrects it.
         let connection = self.connect(spec.location)?;
         connection.host.prepare()?;
 
-        let file = Location::new("", Format::Arrow);
+        let file = DataLocation::new("", StorageFormat::Arrow);
         let (writer, directory, file) = staged::create(
             &SinkSpec {
                 location: &file,
@@ -282,7 +291,7 @@ impl TransactionalSink for Plugins {
             },
             &self.root,
         )?;
-        let mut plan = Plan {
+        let mut plan = PluginCommitPlan {
             location: spec.location.clone(),
             file,
             digest: String::new(),
@@ -302,7 +311,7 @@ impl TransactionalSink for Plugins {
         ))
     }
 
-    fn commit(&self, prepared: Vec<Plan>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<PluginCommitPlan>) -> Vec<Result<CommitOutcome, StorageError>> {
         prepared
             .into_iter()
             .map(|plan| self.deliver(plan))
@@ -312,8 +321,8 @@ impl TransactionalSink for Plugins {
 
 /// All that a publish needs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Plan {
-    location: Location,
+pub struct PluginCommitPlan {
+    location: DataLocation,
     /// The staged rows, relative to the workspace.
     file: String,
     digest: String,

@@ -1,16 +1,16 @@
 //! The built-in connectors.
 
-use crate::Login;
+use crate::DatabaseLogin;
 use crate::delta::connector::DeltaConnector;
-use crate::kafka::{Kafka, KafkaLogin};
-use crate::local::Local;
-use crate::object::{Objects, StoreSettings, configure_stores};
-use crate::plugin::Plugins;
-use crate::postgres::Postgres;
-use crate::sql::Databases;
+use crate::kafka::{KafkaConnector, KafkaLogin};
+use crate::local::LocalConnector;
+use crate::object::{ObjectStoreConnector, StoreSettings, configure_stores};
+use crate::plugin::PluginConnector;
+use crate::postgres::PostgresConnector;
+use crate::sql::SqlConnector;
 use runi_io::connector::Connectors;
 use runi_io::secret::{SecretOrigin, SecretOrigins};
-use runi_model::ir::{Brokers, Plugin};
+use runi_model::ir::{KafkaUrl, Plugin};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use std::sync::Arc;
 #[must_use]
 pub fn file_connectors() -> Connectors {
     Connectors::default()
-        .with(Local.into())
-        .with(Objects.into())
+        .with(LocalConnector.into())
+        .with(ObjectStoreConnector.into())
         .with(DeltaConnector.into())
 }
 
@@ -54,9 +54,9 @@ pub struct ConnectorSettings {
     /// The workspace directory.
     pub root: PathBuf,
     /// All connections, by name.
-    pub connections: BTreeMap<String, Login>,
+    pub connections: BTreeMap<String, DatabaseLogin>,
     /// Schema registries, by the name of their connection.
-    pub schema_registries: BTreeMap<String, Login>,
+    pub schema_registries: BTreeMap<String, DatabaseLogin>,
     /// Object store settings, such as `AWS_REGION`. Values may be secret references.
     pub stores: BTreeMap<String, String>,
     pub plugins: Vec<Arc<Plugin>>,
@@ -66,8 +66,8 @@ pub struct ConnectorSettings {
 impl ConnectorSettings {
     /// The PostgreSQL connector.
     #[must_use]
-    pub fn postgres(&self) -> Postgres {
-        Postgres::new(
+    pub fn postgres(&self) -> PostgresConnector {
+        PostgresConnector::new(
             self.connections.clone(),
             self.passwords(),
             self.root.clone(),
@@ -76,8 +76,8 @@ impl ConnectorSettings {
 
     /// The connector for MySQL, SQLite, DuckDB and Snowflake.
     #[must_use]
-    pub fn databases(&self) -> Databases {
-        Databases::new(
+    pub fn databases(&self) -> SqlConnector {
+        SqlConnector::new(
             self.connections.clone(),
             self.passwords(),
             self.root.clone(),
@@ -86,23 +86,23 @@ impl ConnectorSettings {
 
     /// The Kafka connector.
     #[must_use]
-    pub fn kafka(&self) -> Kafka {
+    pub fn kafka(&self) -> KafkaConnector {
         let logins = self.connections.iter().filter_map(|(name, connection)| {
             let registry = self.schema_registries.get(name);
             let login = KafkaLogin {
-                brokers: Brokers::parse(&connection.url)?,
+                brokers: KafkaUrl::parse(&connection.url)?,
                 password: connection.password.clone(),
                 registry: registry.map(|registry| registry.url.clone()),
                 registry_password: registry.and_then(|registry| registry.password.clone()),
             };
             Some((name.clone(), login))
         });
-        Kafka::new(logins.collect(), self.passwords(), self.root.clone())
+        KafkaConnector::new(logins.collect(), self.passwords(), self.root.clone())
     }
 
-    fn plugin_connectors(&self) -> Plugins {
+    fn plugin_connectors(&self) -> PluginConnector {
         let secrets = Arc::clone(&self.secrets);
-        Plugins::new(self.plugins.clone(), self.root.clone(), move |reference| {
+        PluginConnector::new(self.plugins.clone(), self.root.clone(), move |reference| {
             secrets(reference)
         })
     }

@@ -1,9 +1,9 @@
 //! Differences between two versions, before they are judged.
 
 use runi_lang::ast::FeatureFile;
-use runi_model::compatibility::{Rule, Verdict};
+use runi_model::compatibility::{CompatibilityRule, CompatibilityVerdict};
 use runi_model::diagnostic::TextRange;
-use runi_model::probe::Question;
+use runi_model::probe::ProbeQuery;
 use serde::Serialize;
 
 /// The kind of the changed item. Reports are sorted in this order.
@@ -65,19 +65,19 @@ pub struct FileSpan {
 /// One difference, under the compatibility rule that covers it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ItemChange {
-    pub rule: &'static Rule,
+    pub rule: &'static CompatibilityRule,
     pub item: ChangedItem,
     /// The changed part of the item: a field (`price`, `legs.id`), a step or a sink. Empty for the item as a whole.
     pub part: String,
     /// One sentence without a full stop that contains both values: "`price` is now `int32`, was `int64`".
     pub message: String,
     /// Starts as the rule's verdict; some cases override it.
-    pub consumer: Verdict,
-    pub producer: Verdict,
+    pub consumer: CompatibilityVerdict,
+    pub producer: CompatibilityVerdict,
     pub before: Option<FileSpan>,
     pub after: Option<FileSpan>,
     /// How to check the change against current data.
-    pub question: Option<Question>,
+    pub question: Option<ProbeQuery>,
     /// The changed columns, whose consumers are affected. Empty when the change concerns all columns or none.
     pub columns: Vec<String>,
 }
@@ -86,7 +86,7 @@ impl ItemChange {
     /// A change with the rule's verdicts and without locations.
     #[must_use]
     pub fn new(
-        rule: &'static Rule,
+        rule: &'static CompatibilityRule,
         item: &ChangedItem,
         part: impl Into<String>,
         message: impl Into<String>,

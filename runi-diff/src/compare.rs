@@ -9,27 +9,27 @@ use super::contract::MakeEngine;
 use super::drift::is_reported as is_mismatch_reported;
 use super::duplicates::exclude_duplicates;
 use super::environments::{EnvironmentEffects, effects_of_files, effects_of_settings};
-use super::finding::Finding;
+use super::finding::DiffFinding;
 use super::goldens;
 use super::impact::{ImpactIndex, has_impact};
 use super::other_workspaces::WorkspaceSearch;
 use super::plans::{ComparedPlans, IN_NEW_VERSION, IN_OLD_VERSION, plan_both};
 use super::policy;
-use super::report::Diff;
-use super::request::{Pair, RequestError};
+use super::report::WorkspaceDiff;
+use super::request::{RequestError, SidePair};
 use super::scenario_change::ScenarioChange;
 use super::selection::SelectionSeeds;
 use super::side::ParsedFiles;
 use super::text::is_part_of;
-use crate::git::{CodeOwners, Repository};
+use crate::git::{CodeOwners, GitRepository};
 use draft::{DraftItemDiff, add_scenario_changes};
 use judge_draft::DraftJudge;
 use runi_lang::workspace::manifest;
 use runi_model::compatibility::rules::{F001, I001, P004, R001, W003, W011};
-use runi_model::compatibility::{Group, Verdict};
-use runi_model::contract::History;
+use runi_model::compatibility::{CompatibilityVerdict, RuleGroup};
+use runi_model::contract::CompatibilityHistory;
 use runi_model::diagnostic::render::LineIndex;
-use runi_model::diagnostic::{At, Diagnostic};
+use runi_model::diagnostic::{Diagnostic, SpanTarget};
 use runi_model::diagnostics::history::old_version_broken;
 use runi_model::ir::Pipeline;
 use runi_model::scalar::Date;
@@ -39,7 +39,7 @@ pub struct CompareOptions<'a> {
     /// The date for `@accept`, `@deprecated` and `@renamed_from`.
     pub today: Date,
     /// Overrides the history in `@compatibility`.
-    pub history: Option<History>,
+    pub history: Option<CompatibilityHistory>,
     /// Creates the engine that types SQL. Called only if a feature or the text of a rule differs, or a plan is needed.
     pub make_engine: MakeEngine<'a>,
 }
@@ -57,7 +57,10 @@ impl std::fmt::Debug for CompareOptions<'_> {
 ///
 /// # Errors
 /// If a side cannot be listed, or requested history is missing.
-pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, RequestError> {
+pub fn compare(
+    pair: &SidePair,
+    options: &CompareOptions<'_>,
+) -> Result<WorkspaceDiff, RequestError> {
     let make_engine = options.make_engine;
     let (before, after) = rayon::join(
         || ParsedFiles::read(&pair.base, &pair.changed[0]),
@@ -66,11 +69,11 @@ pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, Reques
     let (before, mut after) = (before?, after?);
     exclude_duplicates(&pair.head, &before, &mut after)?;
     let problems = problems(pair, &before, &after);
-    let mut diff = Diff {
+    let mut diff = WorkspaceDiff {
         base: pair.base.info.clone(),
         head: pair.head.info.clone(),
         problems,
-        ..Diff::default()
+        ..WorkspaceDiff::default()
     };
 
     let mut drafts = draft::contracts(&before, &after, pair.settings(), make_engine);
@@ -169,7 +172,7 @@ fn add_unreported_changes(
 }
 
 /// A scenario can change although its file did not, in which case its text is not loaded yet.
-fn add_source_texts(diff: &mut Diff, changes: impl Iterator<Item = ScenarioChange>) {
+fn add_source_texts(diff: &mut WorkspaceDiff, changes: impl Iterator<Item = ScenarioChange>) {
     for change in changes {
         let [old, new] = change.files;
         diff.sources_before
@@ -180,16 +183,16 @@ fn add_source_texts(diff: &mut Diff, changes: impl Iterator<Item = ScenarioChang
 }
 
 /// The errors of the new version, and one warning for each file with errors in the old version.
-fn problems(pair: &Pair, before: &ParsedFiles, after: &ParsedFiles) -> Vec<Diagnostic> {
+fn problems(pair: &SidePair, before: &ParsedFiles, after: &ParsedFiles) -> Vec<Diagnostic> {
     let mut seen = BTreeSet::new();
     let first_by_file = before
         .problems
         .iter()
-        .filter(|problem| seen.insert(&problem.place.path));
+        .filter(|problem| seen.insert(&problem.span.path));
     let old = first_by_file.map(|problem| {
-        let path = &problem.place.path;
-        let line = match (&problem.place.at, before.texts.get(path)) {
-            (At::Range(range), Some(text)) => {
+        let path = &problem.span.path;
+        let line = match (&problem.span.at, before.texts.get(path)) {
+            (SpanTarget::Range(range), Some(text)) => {
                 Some(LineIndex::new(text).position(range.start()).line)
             }
             _ => None,
@@ -221,9 +224,9 @@ fn problems(pair: &Pair, before: &ParsedFiles, after: &ParsedFiles) -> Vec<Diagn
 /// Adds the errors that environments cause, unless the file already has an error or a finding about the same location.
 fn add_errors(plans: &mut ComparedPlans, errors: Vec<Diagnostic>, after: &ParsedFiles) {
     let is_known = |error: &Diagnostic| {
-        let path = error.place.path.as_str();
+        let path = error.span.path.as_str();
         after.broken.contains(path)
-            || plans.errors.iter().any(|known| known.place.path == path)
+            || plans.errors.iter().any(|known| known.span.path == path)
             || is_mismatch_reported(error, &plans.changes)
     };
     let new: Vec<Diagnostic> = errors
@@ -244,8 +247,9 @@ fn seeds(drafts: &[DraftItemDiff], before: &ParsedFiles, after: &ParsedFiles) ->
     );
     seeds.names.clone_from(&seeds.contracts);
 
-    let concerns_writers =
-        |change: &ItemChange| change.rule.group == Group::Governance || change.rule.id == F001.id;
+    let concerns_writers = |change: &ItemChange| {
+        change.rule.group == RuleGroup::Governance || change.rule.id == F001.id
+    };
     let have_writers = drafts
         .iter()
         .filter(|draft| draft.changes.iter().any(concerns_writers));
@@ -270,14 +274,13 @@ fn settle_new_fields(drafts: &mut [DraftItemDiff], plans: &[Pipeline]) {
         .iter_mut()
         .filter(|draft| draft.item.kind == ItemKind::Contract)
     {
-        let new_fields = draft
-            .changes
-            .iter_mut()
-            .filter(|change| change.rule.id == F001.id && change.producer == Verdict::Review);
+        let new_fields = draft.changes.iter_mut().filter(|change| {
+            change.rule.id == F001.id && change.producer == CompatibilityVerdict::Review
+        });
         for change in new_fields
             .filter(|change| context::has_fitting_data(plans, &change.item.name, &change.part))
         {
-            change.producer = Verdict::Compatible;
+            change.producer = CompatibilityVerdict::Compatible;
         }
     }
 }
@@ -309,8 +312,8 @@ fn is_reported(drafts: &[DraftItemDiff], found: &ScenarioChange) -> bool {
 
 /// Sets the impact of each finding. Extends the plans if other workspaces lead to more features of this one.
 fn add_impact(
-    diff: &mut Diff,
-    pair: &Pair,
+    diff: &mut WorkspaceDiff,
+    pair: &SidePair,
     seeds: &SelectionSeeds,
     plans: &mut ComparedPlans,
     [before, after]: [&ParsedFiles; 2],
@@ -346,7 +349,7 @@ fn add_impact(
         (old, &mut plans.before, false),
         (new, &mut plans.after, true),
     ] {
-        let is_wanted = |finding: &&mut Finding| {
+        let is_wanted = |finding: &&mut DiffFinding| {
             has_impact(&finding.change) && needs_new_plans(&finding.change) == is_new
         };
         let mut findings = diff
@@ -366,7 +369,7 @@ fn add_impact(
 
         let engine = make_engine();
         let mut index = ImpactIndex::new(
-            repository.map_or("", Repository::prefix),
+            repository.map_or("", GitRepository::prefix),
             pipelines,
             &*engine,
         );
@@ -377,7 +380,7 @@ fn add_impact(
         findings.for_each(|finding| finding.impact = index.change_hits(&finding.change));
 
         // Skip problems that were already reported for the old version or for this workspace's plans.
-        let key = |problem: &Diagnostic| (problem.code.clone(), problem.place.path.clone());
+        let key = |problem: &Diagnostic| (problem.code.clone(), problem.span.path.clone());
         let reported: BTreeSet<(String, String)> = diff.problems.iter().map(key).collect();
         diff.problems.extend(
             result

@@ -11,7 +11,7 @@ use super::scenario_change::{ScenarioChange, find_part};
 use runi_lang::workspace::Workspace;
 use runi_model::compatibility::rules::P004;
 use runi_model::contract::{Contract, Field, FieldRules, OnFail};
-use runi_model::ir::Node;
+use runi_model::ir::PipelineNode;
 use runi_model::ir::{Pipeline, SinkColumn, SinkNode, SourceNode};
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
@@ -79,8 +79,8 @@ pub(super) fn new_inputs(
     [old_plans, new_plans]: [&[Pipeline]; 2],
 ) -> Vec<(ItemChange, Option<String>)> {
     let mut changes = Vec::new();
-    for (Node { name, .. }, source) in new.sources() {
-        let is_same = |(other, old): (&Node, &SourceNode)| {
+    for (PipelineNode { name, .. }, source) in new.sources() {
+        let is_same = |(other, old): (&PipelineNode, &SourceNode)| {
             other.name == *name && old.location.path == source.location.path
         };
         let Some(path) =

@@ -11,7 +11,7 @@ use runi_lang::check::is_never_null;
 use runi_lang::workspace::Workspace;
 use runi_model::compatibility::rules::P001;
 use runi_model::contract::Contract;
-use runi_model::diagnostic::{At, Diagnostic, TextRange};
+use runi_model::diagnostic::{Diagnostic, SpanTarget, TextRange};
 use runi_model::diagnostics::sinks::{SINK_MISSING_COLUMN, SINK_NULLABLE, SINK_TYPE};
 use runi_model::name::slug;
 use std::collections::BTreeSet;
@@ -79,8 +79,8 @@ pub(super) fn new_mismatches(
 
 /// Whether a problem of the new version is already reported as a change.
 pub(super) fn is_reported(problem: &Diagnostic, changes: &[ScenarioChange]) -> bool {
-    let range = problem.place.text_range();
-    let is_here = |span: &FileSpan| span.path == problem.place.path && Some(span.range) == range;
+    let range = problem.span.text_range();
+    let is_here = |span: &FileSpan| span.path == problem.span.path && Some(span.range) == range;
     is_mismatch(problem)
         && changes
             .iter()
@@ -105,17 +105,17 @@ fn mismatches(workspace: &Workspace) -> Vec<ContractMismatch> {
 }
 
 fn mismatch(workspace: &Workspace, problem: &Diagnostic) -> Option<ContractMismatch> {
-    let range = problem.place.text_range()?;
+    let range = problem.span.text_range()?;
     // The compiler labels the field of the contract.
     let (contract, field) = problem
         .labels
         .iter()
-        .find_map(|label| match &label.place.at {
-            At::Item(item) => item.0.split_once("/field/"),
-            At::Range(_) | At::File => None,
+        .find_map(|label| match &label.span.at {
+            SpanTarget::Item(item) => item.0.split_once("/field/"),
+            SpanTarget::Range(_) | SpanTarget::File => None,
         })?;
 
-    let path = &problem.place.path;
+    let path = &problem.span.path;
     let feature = workspace.feature(path)?;
     let scenario = feature
         .scenarios

@@ -4,9 +4,9 @@ use super::change::ChangedItem;
 use super::request::RequestError;
 use super::selection::{declares_contract, read_texts};
 use super::side::{DiffSide, ParsedContract, ParsedFiles};
-use runi_lang::lower::{Items, read_model};
+use runi_lang::lower::{FileItems, read_model};
 use runi_lang::syntax::FileKind;
-use runi_lang::workspace::files::Role;
+use runi_lang::workspace::files::FileRole;
 use runi_model::diagnostics::workspace::duplicate_contract;
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub(super) fn exclude_duplicates(
     }
 
     let mut unchanged = side
-        .paths(Role::Contract)
+        .paths(FileRole::Contract)
         .map_err(|error| side.unreadable(error))?;
     unchanged.retain(|path| !after.texts.contains_key(path.as_ref()));
     for (path, text) in read_texts(side, unchanged).map_err(|error| side.unreadable(error))? {
@@ -38,7 +38,8 @@ pub(super) fn exclude_duplicates(
             .filter(|new| declares_contract(&text, &new.contract.name))
         {
             let name = &duplicate.contract.name;
-            let Items::Contracts(file) = read_model(&path, FileKind::Contract, &text).items else {
+            let FileItems::Contracts(file) = read_model(&path, FileKind::Contract, &text).items
+            else {
                 continue;
             };
             let Some(contract) = file
@@ -60,7 +61,7 @@ pub(super) fn exclude_duplicates(
             after.excluded.insert(ChangedItem::contract(name));
             after
                 .problems
-                .push(duplicate_contract(duplicate.place(), name, first.place()));
+                .push(duplicate_contract(duplicate.span(), name, first.span()));
         }
     }
 

@@ -1,15 +1,15 @@
 //! Edits contract files and `Runi.toml` without changing the rest of the text.
 
-use runi_lang::lower::{Items, read_model};
+use runi_lang::lower::{FileItems, read_model};
 use runi_lang::syntax::{FileKind, SyntaxKind, SyntaxNode, parse};
-use runi_lang::workspace::manifest::{Identity, KeyOwner, TrustedKey};
-use runi_model::scalar::Version;
+use runi_lang::workspace::manifest::{KeyOwner, KeylessIdentity, TrustedKey};
+use runi_model::scalar::SemanticVersion;
 use std::ops::Range;
 
 /// Replaces the `@version` of a contract. `None` if the file does not contain the contract, or the contract has no `@version`.
 #[must_use]
-pub fn with_version(text: &str, contract: &str, version: Version) -> Option<String> {
-    let Items::Contracts(file) = read_model("", FileKind::Contract, text).items else {
+pub fn with_version(text: &str, contract: &str, version: SemanticVersion) -> Option<String> {
+    let FileItems::Contracts(file) = read_model("", FileKind::Contract, text).items else {
         return None;
     };
     let tag = file.spans.get(&format!("{contract}/@version"))?;
@@ -25,7 +25,7 @@ pub fn with_version(text: &str, contract: &str, version: Version) -> Option<Stri
 
 /// Replaces `[workspace] version` in `Runi.toml`, and keeps layout and comments. `None` if it has no version.
 #[must_use]
-pub fn with_workspace_version(text: &str, version: Version) -> Option<String> {
+pub fn with_workspace_version(text: &str, version: SemanticVersion) -> Option<String> {
     let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
     let item = manifest
         .get_mut("workspace")?
@@ -57,7 +57,7 @@ pub fn with_key(text: &str, name: &str, key: &TrustedKey) -> Option<String> {
     };
     let issuer = identity
         .map(|identity| &identity.issuer)
-        .filter(|issuer| *issuer != Identity::GITHUB);
+        .filter(|issuer| *issuer != KeylessIdentity::GITHUB);
 
     for (field, value) in [
         ("public", public.cloned().map(toml_edit::value)),
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn only_the_version_changes() {
-        let version = Version {
+        let version = SemanticVersion {
             major: 1,
             minor: 1,
             patch: 0,
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn the_manifest_keeps_its_layout() {
         let text = "# ours\n[workspace]\nname   = \"w\"\nversion = \"1.2.0\"   # raised by hand\n\n[env.dev.vars]\nversion = \"x\"\n";
-        let version = Version {
+        let version = SemanticVersion {
             major: 2,
             minor: 0,
             patch: 0,

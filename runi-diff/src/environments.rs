@@ -15,20 +15,20 @@ use super::feature::{
 use super::plans::{
     CompiledSide, IN_NEW_VERSION, IN_OLD_VERSION, PlanOptions, compile_both, earlier_plan,
 };
-use super::request::{Pair, RequestError};
+use super::request::{RequestError, SidePair};
 use super::scenario_change::{ScenarioChange, find_part};
 use super::selection::SelectionSeeds;
 use super::text::{base_name, is_part_of, listed};
-use runi_lang::workspace::files::Role;
+use runi_lang::workspace::files::FileRole;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 use runi_lang::workspace::{Environment, FileTree, plugin};
-use runi_model::compatibility::Rule;
-use runi_model::compatibility::Verdict::Breaking;
+use runi_model::compatibility::CompatibilityRule;
+use runi_model::compatibility::CompatibilityVerdict::Breaking;
 use runi_model::compatibility::rules::{
     M001, M005, M006, P004, R003, R004, R007, R008, V024, V025, W010,
 };
 use runi_model::diagnostic::Diagnostic;
-use runi_model::ir::{AlertEvent, Location, NodeKind, Pipeline, Route, SinkNode, WriteMode};
+use runi_model::ir::{AlertEvent, DataLocation, NodeKind, Pipeline, RowRoute, SinkNode, WriteMode};
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ struct EnvironmentPair<'p> {
 }
 
 /// The environments that both versions have. One that only got another name counts, too.
-fn compared(pair: &Pair) -> Vec<EnvironmentPair<'_>> {
+fn compared(pair: &SidePair) -> Vec<EnvironmentPair<'_>> {
     // Without `Runi.toml` there are no environments to compare.
     if !(pair.base.has_manifest() && pair.head.has_manifest()) {
         return Vec::new();
@@ -66,7 +66,7 @@ fn compared(pair: &Pair) -> Vec<EnvironmentPair<'_>> {
         .changed
         .iter()
         .flatten()
-        .any(|path| Role::of(path) == Some(Role::Herd));
+        .any(|path| FileRole::of(path) == Some(FileRole::Herd));
     let has_other_levels = old_manifest.lints != new_manifest.lints
         || old_manifest.denies_inference != new_manifest.denies_inference;
     // Tables remember the name of the workspace.
@@ -114,7 +114,7 @@ fn compared(pair: &Pair) -> Vec<EnvironmentPair<'_>> {
 /// # Errors
 /// If a side cannot be opened.
 pub(super) fn effects_of_settings(
-    pair: &Pair,
+    pair: &SidePair,
     make_engine: MakeEngine<'_>,
 ) -> Result<EnvironmentEffects, RequestError> {
     let mut found = EffectCollector::new(pair, make_engine);
@@ -149,7 +149,7 @@ pub(super) fn effects_of_settings(
 /// # Errors
 /// If a side cannot be opened.
 pub(super) fn effects_of_files(
-    pair: &Pair,
+    pair: &SidePair,
     seeds: &SelectionSeeds,
     make_engine: MakeEngine<'_>,
 ) -> Result<EnvironmentEffects, RequestError> {
@@ -185,7 +185,7 @@ struct EffectCollector<'a> {
 }
 
 impl<'a> EffectCollector<'a> {
-    fn new(pair: &'a Pair, make_engine: MakeEngine<'a>) -> Self {
+    fn new(pair: &'a SidePair, make_engine: MakeEngine<'a>) -> Self {
         let workspaces = [&pair.base, &pair.head].map(|side| side.manifest.name.as_str());
         Self {
             workspaces,
@@ -294,8 +294,8 @@ impl EnvironmentEffects {
     /// Adds the errors that only the new version has in this environment, at most one per file.
     fn add_errors(&mut self, old: &CompiledSide<'_>, new: &CompiledSide<'_>, environment: &str) {
         for mut error in new.new_errors(Some(old), &[], &BTreeSet::new()) {
-            let path = error.place.path.clone();
-            if self.errors.iter().any(|known| known.place.path == path) {
+            let path = error.span.path.clone();
+            if self.errors.iter().any(|known| known.span.path == path) {
                 continue;
             }
             if environment != DEFAULT_ENVIRONMENT
@@ -375,7 +375,7 @@ fn plan_changes(
         if old_sink.contract == sink.contract {
             changes.extend(weaker_masks(&item, old_sink, sink));
         }
-        if sink.route == Route::Invalid
+        if sink.route == RowRoute::Invalid
             && new.raw_quarantine
             && !old.raw_quarantine
             && has_sensitive_source(new)
@@ -477,7 +477,10 @@ fn alert_changes(item: &ChangedItem, old: &Pipeline, new: &Pipeline) -> Vec<Item
 }
 
 /// Describes a change of where or how a sink writes.
-fn location_change(old: &Location, new: &Location) -> Option<(&'static Rule, String)> {
+fn location_change(
+    old: &DataLocation,
+    new: &DataLocation,
+) -> Option<(&'static CompatibilityRule, String)> {
     if old.path != new.path {
         return Some((
             &R003,

@@ -1,11 +1,11 @@
 //! Checks the findings of a comparison against current data.
 
-use super::finding::{DataEvidence, Finding};
-use super::report::{Diff, LiveDrift};
-use runi_model::compatibility::Level;
+use super::finding::{DataEvidence, DiffFinding};
+use super::report::{LiveDrift, WorkspaceDiff};
+use runi_model::compatibility::RuleLevel;
 use runi_model::contract::Contract;
-use runi_model::ir::{Location, Pipeline, Route};
-use runi_model::probe::{Answer, DataProbe, Probe, Question};
+use runi_model::ir::{DataLocation, Pipeline, RowRoute};
+use runi_model::probe::{DataProbe, ProbeQuery, ProbeResult, ProbeTarget};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -13,17 +13,17 @@ use std::path::Path;
 struct ContractData<'p> {
     /// The name of the source or sink.
     name: &'p str,
-    location: &'p Location,
+    location: &'p DataLocation,
     /// Whether the data comes from outside the workspace: a scenario reads it, but none writes it.
     is_external: bool,
 }
 
 /// Answers the questions of all findings with the data that the pipelines read and write. Data that cannot be read is listed in
-/// [`Diff::unchecked`] and is not an error.
+/// [`WorkspaceDiff::unchecked`] and is not an error.
 ///
 /// If `denies_inference` is set, no rows are counted by a sensitive column, because the counts would tell its values.
 pub fn add_evidence(
-    diff: &mut Diff,
+    diff: &mut WorkspaceDiff,
     data: &dyn DataProbe,
     pipelines: &[Pipeline],
     environment: &str,
@@ -50,7 +50,7 @@ pub fn add_evidence(
             }
         }
 
-        let questions: Vec<Question> = item
+        let questions: Vec<ProbeQuery> = item
             .findings
             .iter()
             .filter_map(|finding| finding.change.question.clone())
@@ -73,7 +73,7 @@ pub fn add_evidence(
             is_external,
         } in locations
         {
-            let probe = Probe {
+            let probe = ProbeTarget {
                 name,
                 location,
                 contract: after,
@@ -120,13 +120,13 @@ pub fn add_evidence(
 
 /// Why a run that reads the data stops. `None` if it continues.
 fn stop_reason(
-    finding: &Finding,
-    answer: &Answer,
+    finding: &DiffFinding,
+    answer: &ProbeResult,
     uncastable: &[(String, String)],
 ) -> Option<String> {
     let is_about_type = matches!(
         finding.change.question,
-        Some(Question::NotConvertible { .. })
+        Some(ProbeQuery::NotConvertible { .. })
     );
     let uncastable = uncastable
         .iter()
@@ -145,12 +145,12 @@ fn stop_reason(
 /// the run stops even if all values would fit.
 fn uncastable_fields(
     data: &dyn DataProbe,
-    probe: &Probe<'_>,
-    questions: &[Question],
+    probe: &ProbeTarget<'_>,
+    questions: &[ProbeQuery],
 ) -> Vec<(String, String)> {
     if !questions
         .iter()
-        .any(|question| matches!(question, Question::NotConvertible { .. }))
+        .any(|question| matches!(question, ProbeQuery::NotConvertible { .. }))
     {
         return Vec::new();
     }
@@ -167,11 +167,11 @@ fn uncastable_fields(
 
 /// Compares the declared columns of every source with the actual ones. `level` is the workspace's level for drift.
 pub fn add_live_drift(
-    diff: &mut Diff,
+    diff: &mut WorkspaceDiff,
     data: &dyn DataProbe,
     pipelines: &[Pipeline],
     root: &Path,
-    level: Level,
+    level: RuleLevel,
 ) {
     let mut unchecked = BTreeSet::new();
     for pipeline in pipelines {
@@ -180,7 +180,7 @@ pub fn add_live_drift(
                 continue;
             };
             let (location, contract) = (&source.location, &binding.contract);
-            let probe = Probe {
+            let probe = ProbeTarget {
                 name: &node.name,
                 location,
                 contract,
@@ -217,7 +217,7 @@ pub fn add_live_drift(
 /// The data of all sources and sinks with this contract, without duplicates.
 fn contract_data<'p>(pipelines: &'p [Pipeline], contract: &str) -> Vec<ContractData<'p>> {
     let mut found: Vec<ContractData<'p>> = Vec::new();
-    let mut add = |name: &'p str, location: &'p Location, is_source: bool| {
+    let mut add = |name: &'p str, location: &'p DataLocation, is_source: bool| {
         if !found.iter().any(|data| data.location == location) {
             let is_written = |pipeline: &Pipeline| {
                 pipeline
@@ -247,7 +247,7 @@ fn contract_data<'p>(pipelines: &'p [Pipeline], contract: &str) -> Vec<ContractD
         for sink in pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.route != Route::Invalid)
+            .filter(|sink| sink.route != RowRoute::Invalid)
         {
             if sink
                 .contract

@@ -1,15 +1,15 @@
 //! A judged change: the decision, the affected locations, and what current data shows.
 
 use super::change::ItemChange;
-use runi_model::compatibility::{Bump, Level};
-use runi_model::probe::{Method, Sample};
+use runi_model::compatibility::{RuleLevel, VersionBump};
+use runi_model::probe::{ProbeMethod, ViolationSample};
 use runi_model::scalar::Date;
 use runi_model::sql::Influence;
 use serde::Serialize;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase", tag = "outcome")]
-pub enum Decision {
+pub enum FindingDecision {
     Denied,
     Warned,
     Allowed,
@@ -21,7 +21,7 @@ pub enum Decision {
     },
 }
 
-impl Decision {
+impl FindingDecision {
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         match self {
@@ -35,7 +35,7 @@ impl Decision {
 
 /// A location in a plan that a change affects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize)]
-pub struct Hit {
+pub struct ImpactHit {
     pub scenario: String,
     /// The scenario's file, relative to the compared workspace. Starts with `../` if `package` is outside it.
     pub path: String,
@@ -74,22 +74,22 @@ pub struct DataEvidence {
     /// Why a run that reads these rows stops, as a phrase. `None` if it continues.
     pub stops: Option<String>,
     /// `statistics` if file footers were enough, else `scan`.
-    pub method: Method,
+    pub method: ProbeMethod,
     /// A few of the violating values, masked as the contract requires.
-    pub samples: Vec<Sample>,
+    pub samples: Vec<ViolationSample>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Finding {
+pub struct DiffFinding {
     pub change: ItemChange,
-    pub decision: Decision,
+    pub decision: FindingDecision,
     /// The level that applied.
-    pub level: Level,
+    pub level: RuleLevel,
     /// The version bump that the change requires.
-    pub bump: Bump,
+    pub bump: VersionBump,
     /// What to do next, as one sentence. Empty if nothing has to be done.
     pub help: String,
-    pub impact: Vec<Hit>,
+    pub impact: Vec<ImpactHit>,
     /// One entry for each data location that was checked.
     pub evidence: Vec<DataEvidence>,
     /// The tag that the change was found against, if that was an earlier version than the base.

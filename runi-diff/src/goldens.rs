@@ -2,15 +2,15 @@
 
 use super::change::{ChangedItem, FileSpan, ItemChange};
 use super::feature::named_arguments;
-use super::request::{Pair, RequestError};
+use super::request::{RequestError, SidePair};
 use super::scenario_change::{ScenarioChange, located_accepts};
 use super::selection::{FileText, with_variables};
 use rayon::prelude::*;
 use runi_lang::ast::{GoldenTag, ScenarioDef};
-use runi_lang::lower::{Items, read_model};
+use runi_lang::lower::{FileItems, read_model};
 use runi_lang::syntax::FileKind;
-use runi_lang::workspace::files::Role;
-use runi_model::compatibility::Rule;
+use runi_lang::workspace::files::FileRole;
+use runi_model::compatibility::CompatibilityRule;
 use runi_model::compatibility::rules::{V019, V020};
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 ///
 /// # Errors
 /// If the new version cannot be listed.
-pub(super) fn changes(pair: &Pair) -> Result<Vec<ScenarioChange>, RequestError> {
+pub(super) fn changes(pair: &SidePair) -> Result<Vec<ScenarioChange>, RequestError> {
     // A partial clone may lack features that did not change. Those that changed are reported elsewhere if they cannot be read.
     let text = |path: Arc<str>| -> Option<FileText> {
         let text = String::from_utf8(pair.head.tree.read(&path).ok()?).ok()?;
@@ -27,7 +27,7 @@ pub(super) fn changes(pair: &Pair) -> Result<Vec<ScenarioChange>, RequestError> 
     };
     let features = pair
         .head
-        .paths(Role::Feature)
+        .paths(FileRole::Feature)
         .map_err(|error| pair.head.unreadable(error))?;
 
     let mut found = Vec::new();
@@ -36,7 +36,8 @@ pub(super) fn changes(pair: &Pair) -> Result<Vec<ScenarioChange>, RequestError> 
         .filter_map(text)
         .collect::<Vec<_>>()
     {
-        let Items::Feature(feature) = read_model(&file.0, FileKind::Feature, &file.1).items else {
+        let FileItems::Feature(feature) = read_model(&file.0, FileKind::Feature, &file.1).items
+        else {
             continue;
         };
         for scenario in &feature.scenarios {
@@ -53,7 +54,7 @@ pub(super) fn changes(pair: &Pair) -> Result<Vec<ScenarioChange>, RequestError> 
 }
 
 fn golden_change(
-    pair: &Pair,
+    pair: &SidePair,
     (path, text): &FileText,
     scenario: &ScenarioDef,
     golden: &GoldenTag,
@@ -98,7 +99,7 @@ fn golden_change(
 }
 
 /// Compares the rows of one file. `None` if they are the same, or if one of the versions cannot be read.
-fn file_change(pair: &Pair, path: &str) -> Option<(&'static Rule, String)> {
+fn file_change(pair: &SidePair, path: &str) -> Option<(&'static CompatibilityRule, String)> {
     // The ends of lines depend on git's settings.
     let rows = |bytes: Vec<u8>| {
         bytes

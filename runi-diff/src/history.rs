@@ -3,20 +3,20 @@
 use super::change::ItemChange;
 use super::contract::{MakeEngine, compare_located};
 use super::judge::required_bump;
-use super::report::Status;
+use super::report::ItemStatus;
 use super::side::ParsedContract;
-use crate::git::{Commit, GitError, GitSide, GitTag, Repository, Subject};
+use crate::git::{GitCommit, GitError, GitRepository, GitSide, GitTag, LogSubject};
 use rayon::prelude::*;
-use runi_lang::lower::{Items, read_model};
+use runi_lang::lower::{FileItems, read_model};
 use runi_lang::syntax::{FileKind, decode};
 use runi_lang::workspace::FileTree;
-use runi_lang::workspace::files::{Role, Scope};
-use runi_lang::workspace::manifest::{self, Manifest};
-use runi_model::compatibility::Bump;
-use runi_model::contract::History;
+use runi_lang::workspace::files::{FileRole, WorkspaceScope};
+use runi_lang::workspace::manifest::{self, WorkspaceManifest};
+use runi_model::compatibility::VersionBump;
+use runi_model::contract::CompatibilityHistory;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::history::old_version_broken;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use std::sync::Arc;
 #[derive(Debug, Clone)]
 pub struct ContractVersion {
     /// The commit that created this version.
-    pub commit: Commit,
-    pub status: Status,
+    pub commit: GitCommit,
+    pub status: ItemStatus,
     pub path: String,
     /// `None` if the commit removed the contract or its file has errors.
     pub parsed: Option<ParsedContract>,
@@ -35,7 +35,7 @@ pub struct ContractVersion {
     /// The changes since the commit's parent. For a merge, only changes against all parents.
     pub changes: Vec<ItemChange>,
     /// The version bump that the changes require.
-    pub bump: Bump,
+    pub bump: VersionBump,
     /// Whether a shallow clone ends here, so that earlier versions are unknown.
     pub is_shallow_boundary: bool,
 }
@@ -66,7 +66,7 @@ fn find_in_file(tree: &dyn FileTree, path: &str, name: &str) -> Result<ContractS
     }
 
     let model = read_model(path, FileKind::Contract, &text);
-    let Items::Contracts(file) = model.items else {
+    let FileItems::Contracts(file) = model.items else {
         return Ok(ContractState::Absent);
     };
     let Some(contract) = file
@@ -98,7 +98,7 @@ fn find_in_tree(tree: &dyn FileTree, name: &str) -> Result<Option<ParsedContract
     };
     let files: Vec<_> = entries
         .into_iter()
-        .filter(|entry| entry.role == Role::Contract)
+        .filter(|entry| entry.role == FileRole::Contract)
         .collect();
     // As in the compiler, the first file by path takes precedence.
     let found =
@@ -123,12 +123,14 @@ fn find(tree: &dyn FileTree, path: &str, name: &str) -> Result<ContractState, Gi
 }
 
 /// The scope in the `Runi.toml` of a tree.
-fn scope(tree: &dyn FileTree) -> Result<Scope, GitError> {
+fn scope(tree: &dyn FileTree) -> Result<WorkspaceScope, GitError> {
     let manifest = match tree.read(manifest::FILE) {
         Ok(bytes) => manifest::read(manifest::FILE, &String::from_utf8_lossy(&bytes)).manifest,
-        Err(error) => GitError::from_io(&error).map_or_else(|| Ok(Manifest::default()), Err)?,
+        Err(error) => {
+            GitError::from_io(&error).map_or_else(|| Ok(WorkspaceManifest::default()), Err)?
+        }
     };
-    Ok(Scope::of(&manifest))
+    Ok(WorkspaceScope::of(&manifest))
 }
 
 /// All versions of a contract up to a commit, newest first. The contract may have been removed since.
@@ -139,9 +141,9 @@ fn scope(tree: &dyn FileTree) -> Result<Scope, GitError> {
 /// # Errors
 /// If the repository cannot be read.
 pub fn versions(
-    repository: &Repository,
+    repository: &GitRepository,
     name: &str,
-    from: &Commit,
+    from: &GitCommit,
     make_engine: MakeEngine<'_>,
 ) -> Result<Vec<ContractVersion>, GitError> {
     let history = ContractHistory {
@@ -161,7 +163,7 @@ pub fn versions(
         if !followed.insert((start.id, path.clone())) {
             continue;
         }
-        for entry in repository.log(&start, Subject::Paths(vec![path.clone()]))? {
+        for entry in repository.log(&start, LogSubject::Paths(vec![path.clone()]))? {
             let entry = entry?;
             if !seen.insert(entry.commit.id) {
                 continue;
@@ -179,10 +181,10 @@ pub fn versions(
 }
 
 /// A commit and a file in it, from which to follow the contract.
-type FilePosition = (Commit, String);
+type FilePosition = (GitCommit, String);
 
 struct ContractHistory<'a> {
-    repository: &'a Repository,
+    repository: &'a GitRepository,
     name: &'a str,
     make_engine: MakeEngine<'a>,
 }
@@ -191,7 +193,7 @@ impl ContractHistory<'_> {
     /// The version that a commit created, if any, and the position of earlier versions in another file. The commit changed the file `path`.
     fn version(
         &self,
-        commit: Commit,
+        commit: GitCommit,
         path: &str,
         is_shallow_boundary: bool,
     ) -> Result<(Option<ContractVersion>, Option<FilePosition>), GitError> {
@@ -205,12 +207,12 @@ impl ContractHistory<'_> {
 
         let mut version = ContractVersion {
             commit,
-            status: Status::Changed,
+            status: ItemStatus::Changed,
             path: path.to_owned(),
             parsed: None,
             problem: None,
             changes: Vec::new(),
-            bump: Bump::None,
+            bump: VersionBump::None,
             is_shallow_boundary,
         };
 
@@ -220,7 +222,7 @@ impl ContractHistory<'_> {
                     && !parents
                         .iter()
                         .any(|(_, state)| matches!(state, ContractState::Absent));
-                version.status = Status::Removed;
+                version.status = ItemStatus::Removed;
                 Ok((was_in_all_parents.then_some(version), None))
             }
             ContractState::Broken(problem) => {
@@ -239,14 +241,14 @@ impl ContractHistory<'_> {
         &self,
         mut version: ContractVersion,
         new: ParsedContract,
-        parents: Vec<(Commit, ContractState)>,
+        parents: Vec<(GitCommit, ContractState)>,
     ) -> Result<(Option<ContractVersion>, Option<FilePosition>), GitError> {
         version.path = new.path.to_string();
         let mut old_versions = Vec::new();
         for (parent, state) in parents {
             let parsed = match state {
                 ContractState::Valid(parsed) => Some(parsed),
-                ContractState::Broken(problem) => self.last_valid(&parent, &problem.place.path)?,
+                ContractState::Broken(problem) => self.last_valid(&parent, &problem.span.path)?,
                 ContractState::Absent => None,
             };
             old_versions.extend(parsed.map(|parsed| (parent, parsed)));
@@ -262,7 +264,7 @@ impl ContractHistory<'_> {
             };
             return Ok((
                 Some(ContractVersion {
-                    status: Status::Added,
+                    status: ItemStatus::Added,
                     parsed: Some(new),
                     ..version
                 }),
@@ -290,17 +292,17 @@ impl ContractHistory<'_> {
         version.bump = changes.iter().map(required_bump).max().unwrap_or_default();
         version.changes = changes;
         if moved_from.is_some() {
-            version.status = Status::Moved;
+            version.status = ItemStatus::Moved;
         }
         version.parsed = Some(new);
         Ok((is_version.then_some(version), moved_from))
     }
 
     /// The last version of the contract without errors in its file.
-    fn last_valid(&self, from: &Commit, path: &str) -> Result<Option<ParsedContract>, GitError> {
+    fn last_valid(&self, from: &GitCommit, path: &str) -> Result<Option<ParsedContract>, GitError> {
         for entry in self
             .repository
-            .log(from, Subject::Paths(vec![path.to_owned()]))?
+            .log(from, LogSubject::Paths(vec![path.to_owned()]))?
         {
             if let ContractState::Valid(parsed) =
                 find_in_file(&self.repository.tree(&entry?.commit)?, path, self.name)?
@@ -312,7 +314,7 @@ impl ContractHistory<'_> {
     }
 
     /// The last commit that removed the contract, and the file that contained it.
-    fn last_removal(&self, from: &Commit) -> Result<Option<FilePosition>, GitError> {
+    fn last_removal(&self, from: &GitCommit) -> Result<Option<FilePosition>, GitError> {
         let scope = scope(&self.repository.tree(from)?)?;
         let has_contract = |tree: &dyn FileTree, path: &str| {
             Ok::<_, GitError>(!matches!(
@@ -323,7 +325,7 @@ impl ContractHistory<'_> {
 
         for entry in self
             .repository
-            .log(from, Subject::Workspace(scope.clone()))?
+            .log(from, LogSubject::Workspace(scope.clone()))?
         {
             let entry = entry?;
             if entry.is_shallow_boundary {
@@ -343,7 +345,7 @@ impl ContractHistory<'_> {
                     .changed_files(&old, &new, [&scope, &scope])?
                 {
                     let is_contract =
-                        file.before.is_some() && scope.role(&file.path) == Some(Role::Contract);
+                        file.before.is_some() && scope.role(&file.path) == Some(FileRole::Contract);
                     if is_contract
                         && has_contract(&old_tree, &file.path)?
                         && !has_contract(&new_tree, &file.path)?
@@ -364,14 +366,14 @@ impl ContractHistory<'_> {
 /// # Errors
 /// If tags or their commits cannot be read.
 pub fn released(
-    repository: &Repository,
+    repository: &GitRepository,
     name: &str,
     path: &str,
-    number: Version,
-    head: &Commit,
-) -> Result<Option<(Commit, ParsedContract)>, GitError> {
-    let tags = tags(repository, &History::Transitive, head)?;
-    let mut commits: Vec<Commit> = tags
+    number: SemanticVersion,
+    head: &GitCommit,
+) -> Result<Option<(GitCommit, ParsedContract)>, GitError> {
+    let tags = tags(repository, &CompatibilityHistory::Transitive, head)?;
+    let mut commits: Vec<GitCommit> = tags
         .iter()
         .map(|tag| repository.commit(tag.commit))
         .collect::<Result<_, _>>()?;
@@ -393,17 +395,17 @@ pub fn released(
 /// # Errors
 /// If the tag of `since:TAG` does not exist, or tags cannot be read.
 pub(super) fn tags(
-    repository: &Repository,
-    history: &History,
-    base: &Commit,
+    repository: &GitRepository,
+    history: &CompatibilityHistory,
+    base: &GitCommit,
 ) -> Result<Vec<GitTag>, GitError> {
     let first = match history {
-        History::Last => return Ok(Vec::new()),
-        History::Transitive => None,
-        History::Since(name) => Some((name, repository.resolve(name)?)),
+        CompatibilityHistory::Last => return Ok(Vec::new()),
+        CompatibilityHistory::Transitive => None,
+        CompatibilityHistory::Since(name) => Some((name, repository.resolve(name)?)),
     };
 
-    let is_ancestor = |old: &Commit, new: &Commit| match repository.merge_base(old, new) {
+    let is_ancestor = |old: &GitCommit, new: &GitCommit| match repository.merge_base(old, new) {
         Ok(common) => common.id == old.id,
         // If a shallow clone is too short to decide this, include the version.
         Err(error) => matches!(error, GitError::MissingHistory { .. }),
@@ -443,7 +445,7 @@ pub(super) struct TaggedContract {
 /// # Errors
 /// If a tagged commit cannot be read.
 pub(super) fn tagged_versions(
-    repository: &Repository,
+    repository: &GitRepository,
     tags: &[GitTag],
     name: &str,
     path: &str,

@@ -11,12 +11,14 @@ mod help;
 
 use super::change::{ChangedItem, ItemChange, ItemKind};
 use super::contract::{LocatedContract, MakeEngine, compare_located};
-use super::finding::{Decision, Finding};
+use super::finding::{DiffFinding, FindingDecision};
 use runi_model::compatibility::rules::{F001, X006};
-use runi_model::compatibility::{Bump, CompatibilitySettings, Level, Scope, Verdict};
-use runi_model::contract::{Accept, Compatibility, CompatibilityMode, Contract};
-use runi_model::diagnostic::{Diagnostic, Place};
-use runi_model::scalar::{Date, Version};
+use runi_model::compatibility::{
+    CompatibilitySettings, CompatibilityVerdict, RuleLevel, RuleScope, VersionBump,
+};
+use runi_model::contract::{AcceptedChange, Compatibility, CompatibilityMode, Contract};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
+use runi_model::scalar::{Date, SemanticVersion};
 use std::collections::BTreeSet;
 
 pub struct CompatibilityJudge<'a> {
@@ -47,7 +49,7 @@ pub struct ItemChanges<'a> {
     /// Whether each of them has its own `@compatibility`.
     pub has_compatibility: [bool; 2],
     /// The `@accept` tags of a scenario or step. Those of a contract are part of the contract.
-    pub accepted: &'a [(Accept, Place)],
+    pub accepted: &'a [(AcceptedChange, DiagnosticSpan)],
     /// The file in the new version, or in the old one if the item was removed.
     pub path: &'a str,
     pub changes: Vec<ItemChange>,
@@ -74,9 +76,9 @@ pub struct EarlierVersion<'a> {
 #[derive(Debug, Default)]
 pub struct CompatibilityJudgement {
     /// Sorted by decision, denied ones first.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<DiffFinding>,
     /// The largest version bump that a finding requires.
-    pub bump: Bump,
+    pub bump: VersionBump,
     /// Invalid `@accept` tags.
     pub problems: Vec<Diagnostic>,
 }
@@ -88,14 +90,14 @@ struct ItemContext<'a> {
     mode: CompatibilityMode,
     before: Option<&'a Contract>,
     after: Option<&'a Contract>,
-    accepts: &'a [&'a Accept],
+    accepts: &'a [&'a AcceptedChange],
 }
 
 impl CompatibilityJudge<'_> {
     /// Judges the changes of one item, and also compares a contract with earlier versions than the base.
     ///
     /// The caller selects `earlier` according to `@compatibility(…, history=…)`: all tagged versions, or those since a tag. A finding
-    /// that exists only against an earlier version has [`Finding::against`] set to it.
+    /// that exists only against an earlier version has [`DiffFinding::against`] set to it.
     #[must_use]
     pub fn judge(
         &self,
@@ -121,11 +123,7 @@ impl CompatibilityJudge<'_> {
             .or(before)
             .map(|contract| accept::of_contract(contract, path))
             .unwrap_or_default();
-        accepts.extend(
-            accepted
-                .iter()
-                .map(|(accept, place)| (accept, place.clone())),
-        );
+        accepts.extend(accepted.iter().map(|(accept, span)| (accept, span.clone())));
         let accepts = self.valid_accepts(item, accepts, path, &mut judgement.problems);
         let context = ItemContext {
             mode,
@@ -178,7 +176,7 @@ impl CompatibilityJudge<'_> {
         &self,
         version: &EarlierVersion<'_>,
         context: &ItemContext<'_>,
-    ) -> Vec<Finding> {
+    ) -> Vec<DiffFinding> {
         let Some(new) = context.after else {
             return Vec::new();
         };
@@ -199,72 +197,77 @@ impl CompatibilityJudge<'_> {
             .into_iter()
             .filter(is_about_data)
             .map(|change| self.finding(change, &context));
-        let is_breaking = |finding: &Finding| {
+        let is_breaking = |finding: &DiffFinding| {
             (finding.change.consumer.breaks() || finding.change.producer.breaks())
-                && finding.decision != Decision::Allowed
+                && finding.decision != FindingDecision::Allowed
         };
 
         findings
             .filter(is_breaking)
-            .map(|finding| Finding {
+            .map(|finding| DiffFinding {
                 against: Some(version.name.to_owned()),
                 ..finding
             })
             .collect()
     }
 
-    fn finding(&self, mut change: ItemChange, context: &ItemContext<'_>) -> Finding {
+    fn finding(&self, mut change: ItemChange, context: &ItemContext<'_>) -> DiffFinding {
         let rule = change.rule;
         self.apply_expired_aliases(&mut change, context);
         let explicit_level = self.settings.levels.get(rule.id).copied();
         let level = explicit_level.unwrap_or(rule.level);
 
         let worst = match (rule.scope, context.mode) {
-            (Scope::Policy, _) | (Scope::Compatibility, CompatibilityMode::Full) => {
+            (RuleScope::Policy, _) | (RuleScope::Compatibility, CompatibilityMode::Full) => {
                 change.consumer.max(change.producer)
             }
-            (Scope::Compatibility, CompatibilityMode::Consumer) => change.consumer,
-            (Scope::Compatibility, CompatibilityMode::Producer) => change.producer,
-            (Scope::Compatibility, CompatibilityMode::None) => Verdict::Compatible,
+            (RuleScope::Compatibility, CompatibilityMode::Consumer) => change.consumer,
+            (RuleScope::Compatibility, CompatibilityMode::Producer) => change.producer,
+            (RuleScope::Compatibility, CompatibilityMode::None) => CompatibilityVerdict::Compatible,
         };
 
         // An explicit level also applies to compatible changes, but never to a side that is not protected.
-        let is_compatible = change.consumer.max(change.producer) == Verdict::Compatible
+        let is_compatible = change.consumer.max(change.producer)
+            == CompatibilityVerdict::Compatible
             && context.mode != CompatibilityMode::None;
         // Rules about the privacy of outputs do not wait for a review: the values would already have left.
-        let is_leak = rule.id.starts_with('M') && level == Level::Deny && worst == Verdict::Review;
-        let is_strict =
-            is_leak || explicit_level.is_some() && (worst == Verdict::Review || is_compatible);
+        let is_leak = rule.id.starts_with('M')
+            && level == RuleLevel::Deny
+            && worst == CompatibilityVerdict::Review;
+        let is_strict = is_leak
+            || explicit_level.is_some() && (worst == CompatibilityVerdict::Review || is_compatible);
         let is_expired = context
             .before
             .is_some_and(|contract| self.is_deprecation_over(contract, &change));
 
         let decision = match (worst.breaks(), level) {
-            _ if is_expired => Decision::Allowed,
-            (true, Level::Deny) => Decision::Denied,
-            (true, Level::Warn) => Decision::Warned,
-            (false, Level::Deny) if is_strict => Decision::Denied,
-            (false, Level::Warn) if is_strict => Decision::Warned,
-            (false, Level::Deny | Level::Warn) if worst == Verdict::Review => Decision::Warned,
-            _ => Decision::Allowed,
+            _ if is_expired => FindingDecision::Allowed,
+            (true, RuleLevel::Deny) => FindingDecision::Denied,
+            (true, RuleLevel::Warn) => FindingDecision::Warned,
+            (false, RuleLevel::Deny) if is_strict => FindingDecision::Denied,
+            (false, RuleLevel::Warn) if is_strict => FindingDecision::Warned,
+            (false, RuleLevel::Deny | RuleLevel::Warn) if worst == CompatibilityVerdict::Review => {
+                FindingDecision::Warned
+            }
+            _ => FindingDecision::Allowed,
         };
         let decision = match decision {
-            Decision::Denied | Decision::Warned => {
+            FindingDecision::Denied | FindingDecision::Warned => {
                 accept::accepted(context.accepts, &change).unwrap_or(decision)
             }
-            Decision::Accepted { .. } | Decision::Allowed => decision,
+            FindingDecision::Accepted { .. } | FindingDecision::Allowed => decision,
         };
 
         let help = match decision {
-            Decision::Denied | Decision::Warned if rule.id == F001.id => {
+            FindingDecision::Denied | FindingDecision::Warned if rule.id == F001.id => {
                 help::new_field(&change, context.after)
             }
-            Decision::Denied | Decision::Warned => help::help(&change),
-            Decision::Accepted { .. } | Decision::Allowed => String::new(),
+            FindingDecision::Denied | FindingDecision::Warned => help::help(&change),
+            FindingDecision::Accepted { .. } | FindingDecision::Allowed => String::new(),
         };
         let bump = required_bump(&change);
 
-        Finding {
+        DiffFinding {
             change,
             decision,
             level,
@@ -279,18 +282,20 @@ impl CompatibilityJudge<'_> {
 
 /// The version bump that a change requires. Smaller than the rule's bump if this change breaks nothing.
 #[must_use]
-pub fn required_bump(change: &ItemChange) -> Bump {
+pub fn required_bump(change: &ItemChange) -> VersionBump {
     // Other keys or another policy change nothing for the users of a workspace.
     if change.item.kind == ItemKind::Workspace && change.part == crate::settings::TRUST {
-        return Bump::Patch;
+        return VersionBump::Patch;
     }
     let worst = change.consumer.max(change.producer);
     match (worst.breaks(), change.rule.bump) {
         // The contract did not change, so its version need not change either.
-        _ if worst == Verdict::Drift => Bump::None,
-        (true, _) => Bump::Major,
-        (false, Bump::Major) if worst == Verdict::Compatible => Bump::Patch,
-        (false, bump) => bump.min(Bump::Minor),
+        _ if worst == CompatibilityVerdict::Drift => VersionBump::None,
+        (true, _) => VersionBump::Major,
+        (false, VersionBump::Major) if worst == CompatibilityVerdict::Compatible => {
+            VersionBump::Patch
+        }
+        (false, bump) => bump.min(VersionBump::Minor),
     }
 }
 
@@ -299,7 +304,7 @@ fn too_low_version(
     item: &ChangedItem,
     before: Option<&Contract>,
     after: Option<&Contract>,
-    bump: Bump,
+    bump: VersionBump,
 ) -> Option<ItemChange> {
     let (old, new) = (before?.version?, after?.version?);
     let required = next_version(old, bump);
@@ -312,31 +317,31 @@ fn too_low_version(
 
 /// The next version after a bump. Below 1.0.0 a breaking change raises only the minor version, as in semantic versioning.
 #[must_use]
-pub fn next_version(version: Version, bump: Bump) -> Version {
-    let Version {
+pub fn next_version(version: SemanticVersion, bump: VersionBump) -> SemanticVersion {
+    let SemanticVersion {
         major,
         minor,
         patch,
     } = version;
 
     match bump {
-        Bump::None => version,
-        Bump::Major if major > 0 => Version {
+        VersionBump::None => version,
+        VersionBump::Major if major > 0 => SemanticVersion {
             major: major.saturating_add(1),
             minor: 0,
             patch: 0,
         },
-        Bump::Minor if major > 0 => Version {
+        VersionBump::Minor if major > 0 => SemanticVersion {
             major,
             minor: minor.saturating_add(1),
             patch: 0,
         },
-        Bump::Major => Version {
+        VersionBump::Major => SemanticVersion {
             major,
             minor: minor.saturating_add(1),
             patch: 0,
         },
-        Bump::Minor | Bump::Patch => Version {
+        VersionBump::Minor | VersionBump::Patch => SemanticVersion {
             major,
             minor,
             patch: patch.saturating_add(1),
@@ -345,12 +350,12 @@ pub fn next_version(version: Version, bump: Bump) -> Version {
 }
 
 /// Findings are sorted by decision, then by part, rule and message.
-fn sort_key(finding: &Finding) -> (u8, &str, &str, &str) {
+fn sort_key(finding: &DiffFinding) -> (u8, &str, &str, &str) {
     let decision = match finding.decision {
-        Decision::Denied => 0,
-        Decision::Warned => 1,
-        Decision::Accepted { .. } => 2,
-        Decision::Allowed => 3,
+        FindingDecision::Denied => 0,
+        FindingDecision::Warned => 1,
+        FindingDecision::Accepted { .. } => 2,
+        FindingDecision::Allowed => 3,
     };
     (
         decision,

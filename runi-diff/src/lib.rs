@@ -1,8 +1,8 @@
 //! Compares two versions of a workspace and reports what the changes break downstream.
 //!
-//! A [`Request`] names two versions, which are read from git without a checkout. [`compare()`]
+//! A [`DiffRequest`] names two versions, which are read from git without a checkout. [`compare()`]
 //! finds their semantic differences, classifies each by a rule in [`runi_model::compatibility`],
-//! and follows it to the affected scenarios. [`render`] formats the resulting [`Diff`].
+//! and follows it to the affected scenarios. [`render`] formats the resulting [`WorkspaceDiff`].
 //!
 //! # Example
 //!
@@ -11,7 +11,7 @@
 //! ```
 //! use runi_diff::contract::compare;
 //! use runi_sql::DataFusionEngine;
-//! use runi_model::compatibility::Verdict;
+//! use runi_model::compatibility::CompatibilityVerdict;
 //! use runi_model::contract::{Contract, Field};
 //! use runi_model::sql::SqlEngine;
 //! use runi_model::types::DataType;
@@ -23,8 +23,8 @@
 //! new.fields.push(Field::new("note", DataType::String));
 //!
 //! let engine = || -> Arc<dyn SqlEngine> { DataFusionEngine::shared().clone() };
-//! assert_eq!(compare(&old, &new, &engine)[0].consumer, Verdict::Compatible);
-//! assert_eq!(compare(&new, &old, &engine)[0].consumer, Verdict::Breaking);
+//! assert_eq!(compare(&old, &new, &engine)[0].consumer, CompatibilityVerdict::Compatible);
+//! assert_eq!(compare(&new, &old, &engine)[0].consumer, CompatibilityVerdict::Breaking);
 //! ```
 //!
 //! # Modules
@@ -86,7 +86,7 @@ mod text;
 pub use change::{ChangedItem, FileSpan, ItemChange, ItemKind};
 pub use compare::{CompareOptions, compare};
 pub use evidence::{add_evidence, add_live_drift};
-pub use finding::{DataEvidence, Decision, Finding, Hit};
-pub use report::{Diff, ItemDiff, LiveDrift, SideInfo, Status};
-pub use request::{Pair, Request, RequestError};
+pub use finding::{DataEvidence, DiffFinding, FindingDecision, ImpactHit};
+pub use report::{ItemDiff, ItemStatus, LiveDrift, SideInfo, WorkspaceDiff};
+pub use request::{DiffRequest, RequestError, SidePair};
 pub use side::{DiffSide, ParsedContract};

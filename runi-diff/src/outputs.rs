@@ -11,10 +11,12 @@ use super::plans::earlier_plan;
 use super::scenario_change::{ScenarioChange, find_sink};
 use super::text::{base_name, listed};
 use runi_lang::workspace::Workspace;
-use runi_model::compatibility::Verdict::{self, Breaking, Review};
+use runi_model::compatibility::CompatibilityVerdict::{self, Breaking, Review};
 use runi_model::compatibility::rules::{P002, P003, P006, P007};
 use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::ir::{Csv, Format, Location, Pipeline, Route, RowEncoding, SinkColumn, SinkNode};
+use runi_model::ir::{
+    CsvDialect, DataLocation, Pipeline, RowEncoding, RowRoute, SinkColumn, SinkNode, StorageFormat,
+};
 use runi_model::sql::SqlEngine;
 use std::cmp::Reverse;
 
@@ -24,7 +26,7 @@ struct OutputConsumer<'p> {
     scenario: String,
     source: &'p str,
     contract: &'p Contract,
-    location: &'p Location,
+    location: &'p DataLocation,
 }
 
 /// Where the consumers of this workspace's outputs are.
@@ -51,10 +53,10 @@ fn outputs<'p>(
         let earlier = earlier_plan(old_plans, plan);
         plan.sinks
             .iter()
-            .filter(|sink| sink.route != Route::Invalid)
+            .filter(|sink| sink.route != RowRoute::Invalid)
             .filter_map(move |new| {
                 let is_same = |old: &&SinkNode| {
-                    old.location.path == new.location.path && old.route != Route::Invalid
+                    old.location.path == new.location.path && old.route != RowRoute::Invalid
                 };
                 Some(OutputPair {
                     plan,
@@ -169,7 +171,7 @@ fn moved_columns(OutputPair { plan, old, new }: &OutputPair<'_>) -> Option<ItemC
     let is_positional = |sink: &SinkNode| {
         matches!(
             &sink.location.format,
-            Format::Csv(Csv { header: false, .. })
+            StorageFormat::Csv(CsvDialect { header: false, .. })
         ) && sink.contract.is_none()
     };
     if !is_positional(old) || !is_positional(new) {
@@ -209,7 +211,7 @@ fn rejected_columns(
         let contract = consumer.contract;
         let has_header = !matches!(
             &consumer.location.format,
-            Format::Csv(Csv { header: false, .. })
+            StorageFormat::Csv(CsvDialect { header: false, .. })
         );
 
         let is_new =
@@ -237,7 +239,7 @@ fn rejected_columns(
         } else if is_reordered
             && contract.drift.reordered == OnFail::Fail
             && has_header
-            && !matches!(consumer.location.format, Format::Json { .. })
+            && !matches!(consumer.location.format, StorageFormat::Json { .. })
         {
             "now writes its columns in another order".to_owned()
         } else {
@@ -269,7 +271,7 @@ fn lost_column(
     let (sink_name, column) = (base_name(&sink.name), &old.name);
     let new = sink.columns.iter().find(|other| other.name == *column);
 
-    let mut affected: Vec<(Verdict, &OutputConsumer<'_>, &Field)> = Vec::new();
+    let mut affected: Vec<(CompatibilityVerdict, &OutputConsumer<'_>, &Field)> = Vec::new();
     for consumer in consumers {
         let Some(field) = consumer_field(consumer, column, sink) else {
             continue;

@@ -8,12 +8,12 @@ use super::drift::{is_reported, new_mismatches};
 use super::impact::WorkspacePlans;
 use super::other_workspaces::WorkspaceSearch;
 use super::outputs::{ConsumerIndexes, changed_columns, have_other_columns};
-use super::request::{Pair, RequestError};
+use super::request::{RequestError, SidePair};
 use super::scenario_change::{ScenarioChange, find_sink};
 use super::selection::{SelectedFiles, SelectionSeeds, select_files};
 use super::side::{DiffSide, ParsedFiles};
-use crate::git::Repository;
-use runi_lang::workspace::{FileTree, OpenError, Report, Workspace, manifest};
+use crate::git::GitRepository;
+use runi_lang::workspace::{CheckReport, FileTree, OpenError, Workspace, manifest};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::history::not_followed;
 use runi_model::diagnostics::workspace::MISSING_PATH;
@@ -47,7 +47,7 @@ pub(super) struct ComparedPlans {
 /// # Errors
 /// If a side cannot be listed.
 pub(super) fn plan_both(
-    pair: &Pair,
+    pair: &SidePair,
     seeds: &SelectionSeeds,
     parsed: [&ParsedFiles; 2],
     make_engine: MakeEngine<'_>,
@@ -68,8 +68,8 @@ pub(super) fn plan_both(
         plans.errors = new.new_errors(old.as_ref(), &plans.changes, &after.broken);
         let text = |error: &Diagnostic| {
             Some((
-                error.place.path.clone(),
-                Arc::clone(new.report.sources.get(&error.place.path)?),
+                error.span.path.clone(),
+                Arc::clone(new.report.sources.get(&error.span.path)?),
             ))
         };
         plans.error_texts = plans.errors.iter().filter_map(text).collect();
@@ -82,14 +82,14 @@ pub(super) fn plan_both(
             !plans
                 .before
                 .iter()
-                .any(|plan| plan.origin.path == problem.place.path)
+                .any(|plan| plan.origin.path == problem.span.path)
         });
         // Its new errors are reported themselves.
         problems.retain(|problem| {
             !plans
                 .errors
                 .iter()
-                .any(|error| error.place.path == problem.place.path)
+                .any(|error| error.span.path == problem.span.path)
         });
         plans.problems.extend(problems);
     }
@@ -106,7 +106,7 @@ pub(super) fn plan_both(
             Vec::new()
         };
         let readers = ConsumerIndexes {
-            directory: pair.repository.as_ref().map_or("", Repository::prefix),
+            directory: pair.repository.as_ref().map_or("", GitRepository::prefix),
             packages: &packages,
         };
 
@@ -150,7 +150,7 @@ pub(super) fn compile_both<'a>(
 
 /// The plans of other workspaces that read the outputs of the new version.
 fn readers(
-    pair: &Pair,
+    pair: &SidePair,
     seeds: &SelectionSeeds,
     after: &ParsedFiles,
     plans: &[Pipeline],
@@ -172,7 +172,7 @@ fn readers(
 /// Sinks that add their last rows again. A new name of the workspace is left to the comparison of environments, because it affects scenarios
 /// that did not change.
 fn forgotten_batches(
-    pair: &Pair,
+    pair: &SidePair,
     workspaces: [&Workspace; 2],
     [old, new]: [&[Pipeline]; 2],
 ) -> Vec<ScenarioChange> {
@@ -244,7 +244,7 @@ pub(super) fn plan_side(
 pub(super) struct CompiledSide<'a> {
     options: PlanOptions<'a>,
     pub(super) workspace: Workspace,
-    pub(super) report: Report,
+    pub(super) report: CheckReport,
 }
 
 impl<'a> CompiledSide<'a> {
@@ -299,7 +299,7 @@ impl<'a> CompiledSide<'a> {
                 && !known.contains(&(problem.code.as_str(), problem.message.as_str()))
                 && problem.code != MISSING_PATH.id
                 && !is_reported(problem, reported)
-                && !broken.contains(problem.place.path.as_str())
+                && !broken.contains(problem.span.path.as_str())
         };
 
         let mut seen = BTreeSet::new();
@@ -307,7 +307,7 @@ impl<'a> CompiledSide<'a> {
             .diagnostics
             .iter()
             .filter(is_new)
-            .filter(|problem| seen.insert(&problem.place.path))
+            .filter(|problem| seen.insert(&problem.span.path))
             .cloned()
             .collect()
     }
@@ -346,10 +346,10 @@ impl<'a> CompiledSide<'a> {
         let errors = report
             .diagnostics
             .iter()
-            .filter(|problem| problem.is_error() && problem.place.path.ends_with(".dsl"));
+            .filter(|problem| problem.is_error() && problem.span.path.ends_with(".dsl"));
         let mut seen: BTreeSet<&str> = BTreeSet::new();
         for problem in errors.filter(|problem| !is_reported(problem, reported)) {
-            let path = problem.place.path.as_str();
+            let path = problem.span.path.as_str();
             // Errors that matter only at run time, such as missing data, do not affect the plan. Syntax errors (E00xx) do.
             let is_complete = !problem.code.starts_with("E00") && is_planned(path);
             // One problem per file is enough.

@@ -3,22 +3,22 @@
 
 use super::change::{ChangedItem, FileSpan, ItemChange, ItemKind};
 use super::contract::compare_modes;
-use super::request::{Pair, RepositoryFiles};
+use super::request::{RepositoryFiles, SidePair};
 use super::side::DiffSide;
 use crate::git::{CodeOwners, GitError};
 use runi_lang::workspace::manifest;
-use runi_model::compatibility::Verdict::{Breaking, Compatible, Review};
+use runi_model::compatibility::CompatibilityVerdict::{Breaking, Compatible, Review};
 use runi_model::compatibility::rules::{self, P004, X002, X003};
-use runi_model::compatibility::{CompatibilitySettings, Level};
-use runi_model::contract::{Accept, Compatibility};
-use runi_model::diagnostic::{Place, TextRange, TextSize};
+use runi_model::compatibility::{CompatibilitySettings, RuleLevel};
+use runi_model::contract::{AcceptedChange, Compatibility};
+use runi_model::diagnostic::{DiagnosticSpan, TextRange, TextSize};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 /// The beginning of the headers of `[compatibility]`.
 const SETTINGS: &str = "[compatibility";
 
-impl Pair {
+impl SidePair {
     /// The settings that judge this comparison. They come from the old version, so that a change cannot loosen the rules that apply to
     /// it. If the old version has no `Runi.toml`, they come from the new one.
     #[must_use]
@@ -40,7 +40,7 @@ impl Pair {
 }
 
 /// Compares the `[compatibility]` settings, which judge later changes, and finds removed environments.
-pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
+pub(super) fn compare(pair: &SidePair) -> Vec<ItemChange> {
     if !(pair.base.has_manifest() && pair.head.has_manifest()) {
         return Vec::new();
     }
@@ -118,7 +118,7 @@ fn levels(
         let explicit = [old, new].map(|settings| settings.levels.get(rule.id).copied());
         let [before, after] = explicit.map(|level| level.unwrap_or(rule.level));
         // An explicit level also applies to compatible changes, so setting it to the default value is a change.
-        let is_strict = explicit.map(|level| level.is_some_and(|level| level > Level::Allow));
+        let is_strict = explicit.map(|level| level.is_some_and(|level| level > RuleLevel::Allow));
 
         let message = if before == after {
             let what = if is_strict[1] {
@@ -137,7 +137,7 @@ fn levels(
         };
 
         let (reported, verdict) = match after.cmp(&before) {
-            Ordering::Less if before == Level::Deny => (&X002, Breaking),
+            Ordering::Less if before == RuleLevel::Deny => (&X002, Breaking),
             Ordering::Less => (&X002, Review),
             Ordering::Greater => (&X003, Compatible),
             Ordering::Equal if is_strict == [true, false] => (&X002, Review),
@@ -168,11 +168,11 @@ pub(super) fn settings_span(side: &DiffSide, header: &str) -> Option<FileSpan> {
 }
 
 /// The `[[compatibility.accept]]` entries of the new `Runi.toml`.
-pub(super) fn accepts(pair: &Pair) -> Vec<(Accept, Place)> {
+pub(super) fn accepts(pair: &SidePair) -> Vec<(AcceptedChange, DiagnosticSpan)> {
     let accepted = &pair.head.manifest.compatibility.accepted;
     accepted
         .iter()
-        .map(|accept| (accept.clone(), Place::file(manifest::FILE)))
+        .map(|accept| (accept.clone(), DiagnosticSpan::file(manifest::FILE)))
         .collect()
 }
 
@@ -180,7 +180,7 @@ pub(super) fn accepts(pair: &Pair) -> Vec<(Accept, Place)> {
 ///
 /// # Errors
 /// If `CODEOWNERS` cannot be read. It must not be treated as a file without owners.
-pub(super) fn code_owners(pair: &Pair) -> Result<CodeOwners, GitError> {
+pub(super) fn code_owners(pair: &SidePair) -> Result<CodeOwners, GitError> {
     match &pair.repository_files {
         [RepositoryFiles::Tree(tree), _] => tree.code_owners(),
         _ => Ok(pair.owners.clone()),

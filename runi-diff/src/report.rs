@@ -1,13 +1,13 @@
 //! The result of a comparison.
 
 use super::change::ChangedItem;
-use super::finding::{Decision, Finding};
+use super::finding::{DiffFinding, FindingDecision};
 use runi_model::compatibility::rules::P001;
-use runi_model::compatibility::{Bump, Level, Rule};
+use runi_model::compatibility::{CompatibilityRule, RuleLevel, VersionBump};
 use runi_model::contract::Contract;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::history::OLD_VERSION_BROKEN;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub struct SideInfo {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Status {
+pub enum ItemStatus {
     Added,
     Removed,
     Changed,
@@ -35,18 +35,18 @@ pub enum Status {
 #[derive(Debug, Clone, PartialEq)]
 pub struct ItemDiff {
     pub item: ChangedItem,
-    pub status: Status,
+    pub status: ItemStatus,
     pub path_before: Option<String>,
     pub path_after: Option<String>,
     /// Set for contracts with `@version`.
-    pub version_before: Option<Version>,
-    pub version_after: Option<Version>,
+    pub version_before: Option<SemanticVersion>,
+    pub version_after: Option<SemanticVersion>,
     pub contract_before: Option<Arc<Contract>>,
     pub contract_after: Option<Arc<Contract>>,
     /// The version bump that the findings require.
-    pub bump: Bump,
+    pub bump: VersionBump,
     /// Sorted by decision, denied ones first.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<DiffFinding>,
 }
 
 /// Differences between a source's actual columns and its contract. Reported under the rule `P001`.
@@ -66,20 +66,20 @@ pub struct LiveDrift {
     /// Whether the contract's `@drift` policy allows all of them.
     pub is_allowed: bool,
     /// The level of the rule in this workspace.
-    pub level: Level,
+    pub level: RuleLevel,
 }
 
 impl LiveDrift {
-    pub const RULE: &'static Rule = &P001;
+    pub const RULE: &'static CompatibilityRule = &P001;
 
     /// Allowed if the contract's `@drift` policy allows it, otherwise according to the rule's level.
     #[must_use]
-    pub fn decision(&self) -> Decision {
+    pub fn decision(&self) -> FindingDecision {
         match self.level {
-            _ if self.is_allowed => Decision::Allowed,
-            Level::Allow => Decision::Allowed,
-            Level::Warn => Decision::Warned,
-            Level::Deny => Decision::Denied,
+            _ if self.is_allowed => FindingDecision::Allowed,
+            RuleLevel::Allow => FindingDecision::Allowed,
+            RuleLevel::Warn => FindingDecision::Warned,
+            RuleLevel::Deny => FindingDecision::Denied,
         }
     }
 
@@ -96,7 +96,7 @@ impl LiveDrift {
 
 /// The difference between two versions of a workspace.
 #[derive(Debug, Clone, Default)]
-pub struct Diff {
+pub struct WorkspaceDiff {
     pub base: SideInfo,
     pub head: SideInfo,
     /// Sorted by kind, then by name.
@@ -114,13 +114,13 @@ pub struct Diff {
     pub sources_after: BTreeMap<String, Arc<str>>,
 }
 
-impl Diff {
-    pub fn findings(&self) -> impl Iterator<Item = &Finding> {
+impl WorkspaceDiff {
+    pub fn findings(&self) -> impl Iterator<Item = &DiffFinding> {
         self.items.iter().flat_map(|item| &item.findings)
     }
 
     /// The decisions on all findings and all drift.
-    pub fn decisions(&self) -> impl Iterator<Item = Decision> {
+    pub fn decisions(&self) -> impl Iterator<Item = FindingDecision> {
         self.findings()
             .map(|finding| finding.decision.clone())
             .chain(self.drift.iter().map(LiveDrift::decision))
@@ -133,7 +133,7 @@ impl Diff {
         has_errors
             || self
                 .decisions()
-                .any(|decision| decision == Decision::Denied)
+                .any(|decision| decision == FindingDecision::Denied)
     }
 
     /// The errors, and then everything that could not be compared.
@@ -149,9 +149,7 @@ impl Diff {
             .problems
             .iter()
             .filter(|problem| problem.is_error() || problem.code == OLD_VERSION_BROKEN.id);
-        problems
-            .map(|problem| problem.place.path.as_str())
-            .collect()
+        problems.map(|problem| problem.span.path.as_str()).collect()
     }
 
     /// Whether anything changed in meaning. Moved and reformatted files do not count.

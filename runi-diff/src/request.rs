@@ -3,10 +3,10 @@
 use super::report::SideInfo;
 use super::side::DiffSide;
 use crate::git::{
-    CodeOwners, Commit, DiscoveredWorkspaces, GitError, GitSide, GitTree, Repository,
+    CodeOwners, DiscoveredWorkspaces, GitCommit, GitError, GitRepository, GitSide, GitTree,
 };
 use runi_lang::syntax::MAX_BYTES;
-use runi_lang::workspace::files::Scope;
+use runi_lang::workspace::files::WorkspaceScope;
 use runi_lang::workspace::manifest;
 use runi_lang::workspace::{FileTree, MemoryTree, OpenError, WorkingCopy};
 use runi_model::diagnostic::Diagnostic;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// The two sides that the user wants to compare.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Request {
+pub enum DiffRequest {
     /// The merge base with the default branch, and the working copy, as in a pull request.
     Branch,
     /// `BASE` (and the working copy), `BASE..HEAD` or `BASE...HEAD`.
@@ -55,7 +55,7 @@ impl From<OpenError> for RequestError {
 
 /// Two sides, and the workspace files whose bytes differ.
 #[derive(Debug)]
-pub struct Pair {
+pub struct SidePair {
     pub base: DiffSide,
     pub head: DiffSide,
     /// For the old and the new side, the sorted paths of its files that the other one lacks, or has with other bytes. A side can also have a
@@ -64,8 +64,8 @@ pub struct Pair {
     /// `CODEOWNERS`, for two sides without a repository.
     pub owners: CodeOwners,
     /// `None` if two paths are compared.
-    pub repository: Option<Repository>,
-    pub base_commit: Option<Commit>,
+    pub repository: Option<GitRepository>,
+    pub base_commit: Option<GitCommit>,
     /// Diagnostics for entries of the new side that are not read, such as links.
     pub(super) skipped: Vec<Diagnostic>,
     pub(super) repository_files: [RepositoryFiles; 2],
@@ -73,7 +73,7 @@ pub struct Pair {
     pub(super) environment: Option<String>,
 }
 
-impl Pair {
+impl SidePair {
     /// Compares two trees, each with a name for the output.
     ///
     /// # Errors
@@ -149,7 +149,7 @@ pub(super) enum RepositoryFiles {
     None,
     /// A commit, or the index.
     Tree(Arc<GitTree>),
-    WorkingCopy(Repository),
+    WorkingCopy(GitRepository),
 }
 
 impl RepositoryFiles {
@@ -180,7 +180,7 @@ struct UnreadSide {
 }
 
 impl UnreadSide {
-    fn commit(name: &str, commit: Commit) -> Self {
+    fn commit(name: &str, commit: GitCommit) -> Self {
         let info = SideInfo {
             name: name.to_owned(),
             commit: Some(commit.id.to_string()),
@@ -202,7 +202,7 @@ impl UnreadSide {
     }
 
     /// The working copy. A bare repository has none, so `HEAD` is used instead.
-    fn working_copy(repository: &Repository) -> Result<Self, GitError> {
+    fn working_copy(repository: &GitRepository) -> Result<Self, GitError> {
         if repository.is_bare() {
             return Ok(Self::commit("HEAD", repository.head_commit()?));
         }
@@ -216,21 +216,21 @@ impl UnreadSide {
     }
 }
 
-impl Request {
+impl DiffRequest {
     /// Opens both sides.
     ///
     /// # Errors
     /// If there is no repository, a revision is unknown, or a side cannot be read.
-    pub fn open(&self, root: &Path) -> Result<Pair, RequestError> {
+    pub fn open(&self, root: &Path) -> Result<SidePair, RequestError> {
         match self {
             Self::Branch => {
-                let repository = Repository::discover(root)?;
+                let repository = GitRepository::discover(root)?;
                 let base = branch_base(&repository)?;
                 let head = UnreadSide::working_copy(&repository)?;
                 open_pair(repository, base, head)
             }
             Self::Since(revision) => {
-                let repository = Repository::discover(root)?;
+                let repository = GitRepository::discover(root)?;
                 let common = repository
                     .merge_base(&repository.resolve(revision)?, &repository.head_commit()?)?;
                 let base = UnreadSide::commit(&format!("merge-base with {revision}"), common);
@@ -238,7 +238,7 @@ impl Request {
                 open_pair(repository, Some(base), head)
             }
             Self::Staged => {
-                let repository = Repository::discover(root)?;
+                let repository = GitRepository::discover(root)?;
                 let base = repository
                     .head()?
                     .commit()
@@ -246,7 +246,7 @@ impl Request {
                 open_pair(repository, base, UnreadSide::index())
             }
             Self::Range(text) => {
-                let repository = Repository::discover(root)?;
+                let repository = GitRepository::discover(root)?;
                 let range = repository.range(text)?;
                 let head = match range.head {
                     Some(commit) => {
@@ -266,7 +266,7 @@ impl Request {
 }
 
 /// The merge base with the default branch. `None` before the first commit.
-fn branch_base(repository: &Repository) -> Result<Option<UnreadSide>, GitError> {
+fn branch_base(repository: &GitRepository) -> Result<Option<UnreadSide>, GitError> {
     let head = repository.head()?;
     let Some(head) = head.commit() else {
         return Ok(None);
@@ -281,10 +281,10 @@ fn branch_base(repository: &Repository) -> Result<Option<UnreadSide>, GitError> 
 
 /// `base` is `None` before the first commit.
 fn open_pair(
-    repository: Repository,
+    repository: GitRepository,
     base: Option<UnreadSide>,
     head: UnreadSide,
-) -> Result<Pair, RequestError> {
+) -> Result<SidePair, RequestError> {
     let git_sides = base
         .as_ref()
         .map(|base| (base.side.clone(), head.side.clone()));
@@ -311,7 +311,10 @@ fn open_pair(
     let moved = moved_base(&repository, (&base, &base_files), (&head, &head_files))?;
     let (changed, skipped) = match (moved, git_sides) {
         (None, Some((old, new))) => {
-            let scopes = [&Scope::of(&base.manifest), &Scope::of(&head.manifest)];
+            let scopes = [
+                &WorkspaceScope::of(&base.manifest),
+                &WorkspaceScope::of(&head.manifest),
+            ];
             let (changed, skipped) = repository.diff(&old, &new, scopes)?;
             let paths = |side: usize| {
                 changed
@@ -330,16 +333,16 @@ fn open_pair(
     };
 
     let repository_files = [base_files, head_files];
-    Ok(Pair {
+    Ok(SidePair {
         repository: Some(repository),
         base_commit,
         repository_files,
-        ..Pair::new(base, head, changed, skipped)
+        ..SidePair::new(base, head, changed, skipped)
     })
 }
 
 fn open_side(
-    repository: &Repository,
+    repository: &GitRepository,
     UnreadSide { side, info }: UnreadSide,
 ) -> Result<(DiffSide, RepositoryFiles), RequestError> {
     let tree = match side {
@@ -361,7 +364,7 @@ fn open_side(
 /// The old side of a workspace that moved to another directory: a workspace whose old directory no longer has a `Runi.toml`. If there are
 /// several, the one with the same name. `None` if the workspace did not move.
 fn moved_base(
-    repository: &Repository,
+    repository: &GitRepository,
     (base, base_files): (&DiffSide, &RepositoryFiles),
     (head, head_files): (&DiffSide, &RepositoryFiles),
 ) -> Result<Option<(DiffSide, Arc<GitTree>)>, RequestError> {
@@ -401,7 +404,7 @@ fn moved_base(
     Ok(candidates.pop().filter(|_| candidates.is_empty()))
 }
 
-fn open_paths(before: &Path, after: &Path) -> Result<Pair, RequestError> {
+fn open_paths(before: &Path, after: &Path) -> Result<SidePair, RequestError> {
     let is_contract = |path: &Path| {
         path.is_file()
             && path
@@ -413,7 +416,7 @@ fn open_paths(before: &Path, after: &Path) -> Result<Pair, RequestError> {
     } else {
         open_directory
     };
-    Pair::of_sides(open(before)?, open(after)?)
+    SidePair::of_sides(open(before)?, open(after)?)
 }
 
 fn open_directory(path: &Path) -> Result<DiffSide, RequestError> {

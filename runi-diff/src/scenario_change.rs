@@ -4,8 +4,8 @@ use super::change::{FileSpan, ItemChange};
 use super::text::is_part_of;
 use runi_lang::ast::{ScenarioDef, Spanned};
 use runi_lang::workspace::Workspace;
-use runi_model::contract::Accept;
-use runi_model::diagnostic::{Place, TextRange};
+use runi_model::contract::AcceptedChange;
+use runi_model::diagnostic::{DiagnosticSpan, TextRange};
 use runi_model::name::slug;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub(super) struct ScenarioChange {
     /// The path and the text of the scenario's file in the old and in the new version.
     pub(super) files: [Option<(Arc<str>, Arc<str>)>; 2],
     /// The scenario's `@accept` tags in the new version.
-    pub(super) accepted: Vec<(Accept, Place)>,
+    pub(super) accepted: Vec<(AcceptedChange, DiagnosticSpan)>,
     /// The reusable step that the changed part uses, if the change may follow from a change of that step.
     pub(super) uses: Option<String>,
 }
@@ -44,10 +44,18 @@ impl ScenarioChange {
 }
 
 /// `@accept` tags with their locations.
-pub(super) fn located_accepts(path: &str, accepted: &[Spanned<Accept>]) -> Vec<(Accept, Place)> {
+pub(super) fn located_accepts(
+    path: &str,
+    accepted: &[Spanned<AcceptedChange>],
+) -> Vec<(AcceptedChange, DiagnosticSpan)> {
     accepted
         .iter()
-        .map(|accept| (accept.value.clone(), Place::range(path, accept.range)))
+        .map(|accept| {
+            (
+                accept.value.clone(),
+                DiagnosticSpan::range(path, accept.range),
+            )
+        })
         .collect()
 }
 

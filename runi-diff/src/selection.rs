@@ -9,10 +9,10 @@ use crate::git::GitError;
 use rayon::prelude::*;
 use runi_lang::ast::{ParamType, TagArgs};
 use runi_lang::check::paths;
-use runi_lang::lower::{Items, read_model};
+use runi_lang::lower::{FileItems, read_model};
 use runi_lang::syntax::{FileKind, MAX_BYTES, decode};
 use runi_lang::workspace::Environment;
-use runi_lang::workspace::files::{Entry, FileTree, Role, Scope, Stat};
+use runi_lang::workspace::files::{FileEntry, FileRole, FileStat, FileTree, WorkspaceScope};
 use runi_model::glob::{is_glob, literal_prefix};
 use runi_model::name::slug;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ pub(super) type FileText = (Arc<str>, Arc<str>);
 #[derive(Debug)]
 pub(super) struct SelectedFiles {
     inner: Arc<dyn FileTree>,
-    files: BTreeMap<Arc<str>, Entry>,
+    files: BTreeMap<Arc<str>, FileEntry>,
 }
 
 impl SelectedFiles {
@@ -36,13 +36,13 @@ impl SelectedFiles {
 }
 
 impl FileTree for SelectedFiles {
-    fn list(&self, _: &Scope) -> io::Result<Vec<Entry>> {
+    fn list(&self, _: &WorkspaceScope) -> io::Result<Vec<FileEntry>> {
         Ok(self.files.values().cloned().collect())
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         // Plans must depend only on the selected files, the manifest and its plugins.
-        if (Role::of(path).is_some() || path == runi_model::name::LOCK)
+        if (FileRole::of(path).is_some() || path == runi_model::name::LOCK)
             && !self.files.contains_key(path)
         {
             return Err(io::ErrorKind::NotFound.into());
@@ -50,7 +50,7 @@ impl FileTree for SelectedFiles {
         self.inner.read(path)
     }
 
-    fn stat(&self, path: &str) -> Option<Stat> {
+    fn stat(&self, path: &str) -> Option<FileStat> {
         self.inner.stat(path)
     }
 
@@ -113,7 +113,7 @@ struct CandidateFeatures<'a> {
 
 impl<'a> CandidateFeatures<'a> {
     fn new(side: &'a DiffSide) -> io::Result<Self> {
-        let mut features = read_texts(side, side.paths(Role::Feature)?)?;
+        let mut features = read_texts(side, side.paths(FileRole::Feature)?)?;
         let environment = side.environment();
         // One file may contain a variable, and another one its value.
         for (_, text) in features.iter_mut().filter(|(_, text)| text.contains("${")) {
@@ -181,7 +181,7 @@ impl<'a> CandidateFeatures<'a> {
             selected,
         } = self;
 
-        let mut paths: BTreeSet<Arc<str>> = side.paths(Role::Herd)?.into_iter().collect();
+        let mut paths: BTreeSet<Arc<str>> = side.paths(FileRole::Herd)?.into_iter().collect();
         let mut contracts: BTreeSet<String> = selected
             .values()
             .flat_map(|links| links.contracts.iter().cloned())
@@ -199,7 +199,7 @@ impl<'a> CandidateFeatures<'a> {
         if !contracts.is_empty() {
             paths.extend(contract_files(
                 side,
-                &side.paths(Role::Contract)?,
+                &side.paths(FileRole::Contract)?,
                 contracts,
             )?);
         }
@@ -410,7 +410,8 @@ fn contract_files(
         }
 
         for (path, text) in texts {
-            let Items::Contracts(file) = read_model(&path, FileKind::Contract, &text).items else {
+            let FileItems::Contracts(file) = read_model(&path, FileKind::Contract, &text).items
+            else {
                 continue;
             };
             let references = file
@@ -513,7 +514,7 @@ fn has_glob_for(text: &str, path: &str) -> bool {
 impl FeatureLinks {
     fn read(path: &str, text: &str, environment: &Environment) -> Self {
         let mut links = Self::default();
-        let Items::Feature(feature) = read_model(path, FileKind::Feature, text).items else {
+        let FileItems::Feature(feature) = read_model(path, FileKind::Feature, text).items else {
             return links;
         };
 

@@ -2,11 +2,11 @@
 
 use super::change::{FileSpan, ItemChange};
 use super::policy::settings_span;
-use super::request::Pair;
+use super::request::SidePair;
 use super::side::DiffSide;
 use super::text::listed;
-use runi_lang::workspace::files::Role;
-use runi_lang::workspace::manifest::Manifest;
+use runi_lang::workspace::files::FileRole;
+use runi_lang::workspace::manifest::WorkspaceManifest;
 use runi_lang::workspace::{Environment, Herd, herd, plugin};
 use runi_model::compatibility::rules::P004;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const TRUST: &str = "trust";
 
 /// A change for the workspace, and for each environment, plugin and herd, if its settings differ.
-pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
+pub(super) fn compare(pair: &SidePair) -> Vec<ItemChange> {
     let item = pair.workspace_item();
     let change =
         |part: String, of: String, keys: Vec<String>, [before, after]: [Option<FileSpan>; 2]| {
@@ -121,7 +121,7 @@ fn named<const N: usize>(keys: [(&str, bool); N]) -> Vec<String> {
         .collect()
 }
 
-fn of_trust(old: &Manifest, new: &Manifest) -> Vec<String> {
+fn of_trust(old: &WorkspaceManifest, new: &WorkspaceManifest) -> Vec<String> {
     let keys = old
         .keys
         .keys()
@@ -199,7 +199,7 @@ fn changed_herds(side: &DiffSide, changed: &[String]) -> BTreeMap<String, (Herd,
     };
     changed
         .iter()
-        .filter(|path| Role::of(path) == Some(Role::Herd))
+        .filter(|path| FileRole::of(path) == Some(FileRole::Herd))
         .filter_map(read)
         .collect()
 }

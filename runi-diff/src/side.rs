@@ -6,13 +6,13 @@ use super::report::SideInfo;
 use crate::git::GitError;
 use rayon::prelude::*;
 use runi_lang::ast::{ContractFile, FeatureFile, ItemSpans};
-use runi_lang::lower::{Items, read_model};
+use runi_lang::lower::{FileItems, read_model};
 use runi_lang::syntax;
-use runi_lang::workspace::files::{Entry as FileEntry, Role, Scope};
-use runi_lang::workspace::manifest::{self, DEFAULT_ENVIRONMENT, Manifest};
+use runi_lang::workspace::files::{FileEntry, FileRole, WorkspaceScope};
+use runi_lang::workspace::manifest::{self, DEFAULT_ENVIRONMENT, WorkspaceManifest};
 use runi_lang::workspace::{Environment, FileTree, OpenError};
 use runi_model::contract::Contract;
-use runi_model::diagnostic::{At, Diagnostic, Place, TextSize};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, SpanTarget, TextSize};
 use runi_model::diagnostics::syntax::file_too_large;
 use runi_model::diagnostics::workspace::{duplicate_contract, unreadable_file};
 use std::collections::btree_map::Entry;
@@ -27,7 +27,7 @@ pub struct DiffSide {
     pub tree: Arc<dyn FileTree>,
     pub info: SideInfo,
     /// The parsed `Runi.toml`, or the default if there is none.
-    pub manifest: Manifest,
+    pub manifest: WorkspaceManifest,
     /// `None` if there is no `Runi.toml`.
     pub(super) manifest_text: Option<Arc<str>>,
     pub(super) manifest_problems: Vec<Diagnostic>,
@@ -60,7 +60,7 @@ impl DiffSide {
         Self {
             tree,
             info,
-            manifest: Manifest::default(),
+            manifest: WorkspaceManifest::default(),
             manifest_text: None,
             manifest_problems: Vec::new(),
             environment,
@@ -88,7 +88,7 @@ impl DiffSide {
         if let Some(files) = self.files.get() {
             return Ok(Arc::clone(files));
         }
-        let listed = self.tree.list(&Scope::of(&self.manifest))?;
+        let listed = self.tree.list(&WorkspaceScope::of(&self.manifest))?;
         Ok(Arc::clone(self.files.get_or_init(|| listed.into())))
     }
 
@@ -96,7 +96,7 @@ impl DiffSide {
     ///
     /// # Errors
     /// As [`Self::files`].
-    pub(super) fn paths(&self, role: Role) -> io::Result<Vec<Arc<str>>> {
+    pub(super) fn paths(&self, role: FileRole) -> io::Result<Vec<Arc<str>>> {
         Ok(self
             .files()?
             .iter()
@@ -160,11 +160,11 @@ impl ParsedContract {
     }
 
     /// The location of the contract's name.
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn span(&self) -> DiagnosticSpan {
         let range = self.spans.get(&self.contract.name);
         range.map_or_else(
-            || Place::file(self.path.as_ref()),
-            |range| Place::range(self.path.as_ref(), range),
+            || DiagnosticSpan::file(self.path.as_ref()),
+            |range| DiagnosticSpan::range(self.path.as_ref(), range),
         )
     }
 
@@ -197,8 +197,8 @@ impl ParsedFiles {
     /// # Errors
     /// If a file is missing from the git repository, because the comparison would be incomplete without it.
     pub(super) fn read(side: &DiffSide, paths: &[String]) -> Result<Self, GitError> {
-        let scope = Scope::of(&side.manifest);
-        let wanted: Vec<(&String, Role)> = paths
+        let scope = WorkspaceScope::of(&side.manifest);
+        let wanted: Vec<(&String, FileRole)> = paths
             .iter()
             .filter_map(|path| Some((path, scope.role(path)?)))
             .collect();
@@ -236,11 +236,11 @@ impl ParsedFiles {
         if let Some((text, items)) = content {
             self.texts.insert(path.to_string(), Arc::clone(&text));
             match items {
-                Items::Contracts(file) => self.add_contracts(file, &path, &text, &errors),
-                Items::Feature(feature) if errors.is_empty() => {
+                FileItems::Contracts(file) => self.add_contracts(file, &path, &text, &errors),
+                FileItems::Feature(feature) if errors.is_empty() => {
                     self.features.insert(path, Arc::unwrap_or_clone(feature));
                 }
-                Items::Feature(feature) => self.excluded.extend(ChangedItem::all_in(&feature)),
+                FileItems::Feature(feature) => self.excluded.extend(ChangedItem::all_in(&feature)),
             }
         }
 
@@ -276,9 +276,9 @@ impl ParsedFiles {
                 }
                 // As in the compiler, the first file by path takes precedence.
                 Entry::Occupied(first) => self.problems.push(duplicate_contract(
-                    parsed.place(),
+                    parsed.span(),
                     first.key(),
-                    first.get().place(),
+                    first.get().span(),
                 )),
             }
         }
@@ -307,17 +307,17 @@ fn contracts_with_errors(
     starts.sort_unstable();
 
     let mut broken = BTreeSet::new();
-    for place in errors.iter().flat_map(|error| {
+    for span in errors.iter().flat_map(|error| {
         error
             .labels
             .iter()
-            .map(|label| &label.place)
-            .chain([&error.place])
+            .map(|label| &label.span)
+            .chain([&error.span])
     }) {
-        let position = match &place.at {
-            At::Range(range) => Some(range.start()),
-            At::Item(item) => file.spans.get(&item.0).map(|range| range.start()),
-            At::File => None,
+        let position = match &span.at {
+            SpanTarget::Range(range) => Some(range.start()),
+            SpanTarget::Item(item) => file.spans.get(&item.0).map(|range| range.start()),
+            SpanTarget::File => None,
         };
         match position.map(usize::from) {
             Some(position) => broken.extend(
@@ -337,13 +337,13 @@ fn contracts_with_errors(
 struct ParsedFile {
     path: Arc<str>,
     /// The text and its items. `None` if the file cannot be read.
-    content: Option<(Arc<str>, Items)>,
+    content: Option<(Arc<str>, FileItems)>,
     diagnostics: Vec<Diagnostic>,
 }
 
 impl ParsedFile {
     /// `None` if the side does not have the file, or the file is not a contract or feature.
-    fn read(side: &DiffSide, path: &str, role: Role) -> Result<Option<Self>, GitError> {
+    fn read(side: &DiffSide, path: &str, role: FileRole) -> Result<Option<Self>, GitError> {
         let Some(kind) = role.grammar() else {
             return Ok(None);
         };
@@ -369,7 +369,7 @@ impl ParsedFile {
 
         let size = usize::try_from(stat.size).unwrap_or(usize::MAX);
         if size > syntax::MAX_BYTES {
-            return unreadable(file_too_large(Place::file(path), size));
+            return unreadable(file_too_large(DiagnosticSpan::file(path), size));
         }
         let bytes = match side.tree.read(path) {
             Ok(bytes) => bytes,

@@ -2,20 +2,20 @@
 
 use crate::{EmitGap, EmitResult};
 use runi_model::contract::{Contract, DriftPolicy};
-use runi_model::diagnostic::Code;
+use runi_model::diagnostic::DiagnosticCode;
 use runi_model::diagnostics::emit::{INEXPRESSIBLE, LEFT_OUT, MASK};
-use runi_model::ir::{Origin, Pipeline};
+use runi_model::ir::{Pipeline, SourceOrigin};
 
 pub(crate) struct GapCollector<'a> {
     /// `script` or `crate`.
     target: &'static str,
     /// The code and the location for a rejection of the part that is being written.
-    context: (&'static Code, &'a Origin),
+    context: (&'static DiagnosticCode, &'a SourceOrigin),
     found: Vec<EmitGap>,
 }
 
 impl<'a> GapCollector<'a> {
-    pub(crate) fn new(target: &'static str, origin: &'a Origin) -> Self {
+    pub(crate) fn new(target: &'static str, origin: &'a SourceOrigin) -> Self {
         Self {
             target,
             context: (&INEXPRESSIBLE, origin),
@@ -23,15 +23,15 @@ impl<'a> GapCollector<'a> {
         }
     }
 
-    pub(crate) fn at(&mut self, origin: &'a Origin) {
+    pub(crate) fn at(&mut self, origin: &'a SourceOrigin) {
         self.context = (&INEXPRESSIBLE, origin);
     }
 
-    pub(crate) fn at_mask(&mut self, origin: &'a Origin) {
+    pub(crate) fn at_mask(&mut self, origin: &'a SourceOrigin) {
         self.context = (&MASK, origin);
     }
 
-    pub(crate) fn warn(&mut self, code: &'static Code, message: String) {
+    pub(crate) fn warn(&mut self, code: &'static DiagnosticCode, message: String) {
         self.found.push(EmitGap {
             code,
             origin: self.context.1.clone(),

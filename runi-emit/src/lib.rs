@@ -8,12 +8,12 @@
 //! # Example
 //!
 //! ```
-//! use runi_emit::{DuckDb, EmitGap};
+//! use runi_emit::{DuckDbDialect, EmitGap};
 //! use runi_model::ir::Pipeline;
 //!
 //! /// A DuckDB script, provided that it covers everything that the pipelines do.
 //! fn complete_script(pipelines: &[Pipeline]) -> Result<String, Vec<EmitGap>> {
-//!     let script = runi_emit::sql(pipelines, &DuckDb);
+//!     let script = runi_emit::sql(pipelines, &DuckDbDialect);
 //!     if script.gaps.is_empty() {
 //!         Ok(script.text)
 //!     } else {
@@ -42,17 +42,17 @@ mod rust;
 mod script;
 mod translate;
 
-pub use dialect::{Dialect, DuckDb, Postgres};
+pub use dialect::{DuckDbDialect, PostgresDialect, ScriptDialect};
 pub use runi_sql::resolved::Unsupported;
 pub use rust::{GeneratedCrate, rust};
 
 use runi_model::contract::OnFail;
-use runi_model::diagnostic::{Code, Severity};
+use runi_model::diagnostic::{DiagnosticCode, Severity};
 use runi_model::diagnostics::emit::REJECTED_INPUT;
-use runi_model::graph::Graph;
-use runi_model::ir::{Condition, NodeId, Origin, Pipeline, RowsNode, SourceNode};
+use runi_model::graph::ScenarioGraph;
+use runi_model::ir::{NodeId, Pipeline, RowCondition, RowsNode, SourceNode, SourceOrigin};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
 use std::fmt;
 
@@ -111,14 +111,14 @@ fn range_limit(
 /// Something that the script lacks. If the code is that of an error, the script lacks the whole scenario.
 #[derive(Debug, Clone)]
 pub struct EmitGap {
-    pub code: &'static Code,
-    pub origin: Origin,
+    pub code: &'static DiagnosticCode,
+    pub origin: SourceOrigin,
     pub message: String,
 }
 
 impl EmitGap {
     #[must_use]
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_rejection(&self) -> bool {
         self.code.severity == Severity::Error
     }
 }
@@ -150,7 +150,7 @@ pub struct SqlScript {
 
 /// The script for pipelines in any order. Those with an interval must be the result of [`Pipeline::during`].
 #[must_use]
-pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> SqlScript {
+pub fn sql(pipelines: &[Pipeline], dialect: &dyn ScriptDialect) -> SqlScript {
     let (scenarios, gaps) = in_order(pipelines, |pipeline| {
         lower::lower(pipeline, pipelines, dialect)
     });
@@ -165,7 +165,7 @@ fn in_order<T>(
     pipelines: &[Pipeline],
     mut emit: impl FnMut(&Pipeline) -> Result<(T, Vec<EmitGap>), EmitGap>,
 ) -> (Vec<T>, Vec<EmitGap>) {
-    let graph = Graph::new(
+    let graph = ScenarioGraph::new(
         pipelines
             .iter()
             .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
@@ -240,7 +240,7 @@ fn title(pipeline: &Pipeline) -> String {
 }
 
 /// A step that only checks conditions.
-fn conditions(then: Vec<Condition>, on_fail: OnFail, bindings: &Bindings) -> RowsNode {
+fn conditions(then: Vec<RowCondition>, on_fail: OnFail, bindings: &SqlBindings) -> RowsNode {
     RowsNode {
         input: NodeId(0),
         uses: None,

@@ -1,6 +1,6 @@
 //! Writes the statements of all scenarios as one transaction.
 
-use crate::dialect::{Dialect, HELPERS};
+use crate::dialect::{HELPERS, ScriptDialect};
 use crate::lower::{DELETED, LoweredScenario, OutputTable, ScriptStatement, TABLES};
 use crate::quote::{indented, name, names, one_line};
 use crate::{EmitGap, quote};
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 pub(crate) fn write(
     scenarios: &[LoweredScenario],
     gaps: &[EmitGap],
-    dialect: &dyn Dialect,
+    dialect: &dyn ScriptDialect,
 ) -> String {
     let mut head = vec![format!(
         "-- Written by `runi compile --emit sql` for {}.",
@@ -49,7 +49,7 @@ pub(crate) fn write(
 }
 
 /// A helper only calls those before it.
-fn used_helpers(dialect: &dyn Dialect, body: &str) -> Vec<String> {
+fn used_helpers(dialect: &dyn ScriptDialect, body: &str) -> Vec<String> {
     let mut used: Vec<String> = Vec::new();
     for helper in dialect.helpers().trim().rsplit("\n\n") {
         let call = helper
@@ -64,7 +64,7 @@ fn used_helpers(dialect: &dyn Dialect, body: &str) -> Vec<String> {
     used
 }
 
-fn statements(scenario: &LoweredScenario, dialect: &dyn Dialect) -> String {
+fn statements(scenario: &LoweredScenario, dialect: &dyn ScriptDialect) -> String {
     let LoweredScenario {
         title,
         schema,

@@ -7,8 +7,10 @@ use arrow::json::WriterBuilder;
 use arrow::json::writer::LineDelimited;
 use runi_io::StorageError;
 use runi_io::connector::Connectors;
-use runi_io::rows::Rows;
-use runi_io::source::{Decoded, Drift, OpenSource, Piece, ReadOptions, SourceSpec};
+use runi_io::rows::RowBatch;
+use runi_io::source::{
+    DecodedBatch, OpenSource, ReadOptions, SchemaDrift, SourcePiece, SourceSpec,
+};
 use runi_model::contract::{Contract, Mask};
 use std::sync::Arc;
 
@@ -19,7 +21,7 @@ pub struct Decryption<'a> {
     contract: &'a Contract,
     keys: &'a [EncryptionKey],
     source: OpenSource,
-    piece: Option<Box<dyn Piece>>,
+    piece: Option<Box<dyn SourcePiece>>,
 }
 
 impl<'a> Decryption<'a> {
@@ -49,7 +51,7 @@ impl<'a> Decryption<'a> {
 
     /// The differences between the columns of the files and the contract.
     #[must_use]
-    pub fn drift(&self) -> &[Drift] {
+    pub fn drift(&self) -> &[SchemaDrift] {
         &self.source.drift
     }
 
@@ -74,7 +76,7 @@ impl<'a> Decryption<'a> {
         }
     }
 
-    fn lines(&self, decoded: &Decoded) -> Result<String, EngineError> {
+    fn lines(&self, decoded: &DecodedBatch) -> Result<String, EngineError> {
         let rows = &decoded.rows;
         let bad = |file: &str, record: u64, why: &str| {
             EngineError::Storage(StorageError::BadInput {
@@ -116,16 +118,16 @@ impl<'a> Decryption<'a> {
             .build::<_, LineDelimited>(&mut lines);
         batch
             .and_then(|batch| writer.write(&batch))
-            .map_err(EngineError::engine("cannot write rows as JSON"))?;
+            .map_err(EngineError::context("cannot write rows as JSON"))?;
         drop(writer);
-        String::from_utf8(lines).map_err(EngineError::engine("cannot write rows as JSON"))
+        String::from_utf8(lines).map_err(EngineError::context("cannot write rows as JSON"))
     }
 
     fn decrypted(
         &self,
         field: &str,
         column: &ArrayRef,
-        rows: &Rows,
+        rows: &RowBatch,
     ) -> Result<ArrayRef, EngineError> {
         let texts = column
             .as_string_view()
@@ -151,7 +153,7 @@ impl<'a> Decryption<'a> {
 }
 
 /// The file of a row, and the number of its record.
-fn place(rows: &Rows, row: usize) -> (String, u64) {
+fn place(rows: &RowBatch, row: usize) -> (String, u64) {
     let origin = rows.origin.as_ref();
     origin.map_or_else(Default::default, |origin| {
         (

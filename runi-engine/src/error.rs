@@ -1,7 +1,7 @@
 //! The errors of a run, with stable codes.
 
-use crate::mask::Unreadable;
-use runi_io::{Blame, StorageError};
+use crate::mask::DecryptError;
+use runi_io::{ErrorCategory, StorageError};
 use runi_model::text::quoted;
 use runi_plugin::PluginError;
 use runi_sql::QueryError;
@@ -46,7 +46,7 @@ pub enum EngineError {
         /// Counted from 1.
         record: u64,
         field: String,
-        why: Unreadable,
+        why: DecryptError,
     },
 
     #[error(
@@ -92,7 +92,7 @@ pub enum EngineError {
 
     /// An error of DataFusion, Arrow, Parquet or Delta that has no variant of its own, or a bug.
     #[error("{context}: {message}")]
-    Engine {
+    Other {
         /// The operation that failed, such as "cannot read a spool file".
         context: String,
         message: String,
@@ -117,20 +117,20 @@ impl EngineError {
             Self::HeldFilesFull { .. } => "E1804",
             Self::TimedOut { .. } => "E0819",
             Self::Interrupted => "E0810",
-            Self::Engine { .. } => "E0811",
+            Self::Other { .. } => "E0811",
         }
     }
 
     /// Who has to act, which determines the exit code.
     #[must_use]
-    pub fn blame(&self) -> Blame {
+    pub fn category(&self) -> ErrorCategory {
         match self {
-            Self::Storage(error) => error.blame(),
-            Self::Sql(error) => error.blame(),
-            Self::TimedOut { .. } | Self::SliceLost { .. } => Blame::Environment,
-            Self::Interrupted => Blame::Interrupted,
-            Self::Engine { message, .. } => Blame::of_message(message),
-            _ => Blame::Data,
+            Self::Storage(error) => error.category(),
+            Self::Sql(error) => error.category(),
+            Self::TimedOut { .. } | Self::SliceLost { .. } => ErrorCategory::Environment,
+            Self::Interrupted => ErrorCategory::Interrupted,
+            Self::Other { message, .. } => ErrorCategory::of_message(message),
+            _ => ErrorCategory::Data,
         }
     }
 
@@ -143,9 +143,9 @@ impl EngineError {
         move |source| convert(source).into()
     }
 
-    /// Like [`StorageError::engine`].
-    pub fn engine<E: fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
-        let convert = StorageError::engine(context);
+    /// Like [`StorageError::context`].
+    pub fn context<E: fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
+        let convert = StorageError::context(context);
         move |error| convert(error).into()
     }
 
@@ -162,7 +162,7 @@ impl From<StorageError> for EngineError {
     fn from(error: StorageError) -> Self {
         match error {
             StorageError::Interrupted => Self::Interrupted,
-            StorageError::Engine { context, message } => Self::Engine { context, message },
+            StorageError::Other { context, message } => Self::Other { context, message },
             error => Self::Storage(error),
         }
     }
@@ -172,7 +172,7 @@ impl From<QueryError> for EngineError {
     fn from(error: QueryError) -> Self {
         match error {
             QueryError::Plugin(error) => (*error).into(),
-            QueryError::Engine { context, message } => Self::Engine { context, message },
+            QueryError::Other { context, message } => Self::Other { context, message },
             error => Self::Sql(error),
         }
     }
@@ -196,10 +196,10 @@ impl From<EngineError> for StorageError {
         match error {
             EngineError::Storage(error) => error,
             EngineError::Interrupted => Self::Interrupted,
-            EngineError::Engine { context, message } => Self::Engine { context, message },
+            EngineError::Other { context, message } => Self::Other { context, message },
             error => Self::External {
                 code: error.code(),
-                category: error.blame(),
+                category: error.category(),
                 message: error.to_string(),
             },
         }

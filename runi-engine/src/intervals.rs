@@ -1,29 +1,29 @@
 //! Which hours, days or months of a scenario are done.
 //!
-//! A run that has published an interval leaves a note beside each of its outputs. So every machine finds the same intervals missing, and those of
-//! a deleted table are missing again. Before a done interval runs again, another note takes the first one back. If a run is killed before its notes, the interval runs again, which adds no row twice.
+//! A run that has published an interval leaves a marker beside each of its outputs. So every machine finds the same intervals missing, and those of
+//! a deleted table are missing again. Before a done interval runs again, another marker takes the first one back. If a run is killed before its markers, the interval runs again, which adds no row twice.
 
 use crate::error::EngineError;
-use crate::run::{RunOptions, scenario_digest, series};
+use crate::run::{RunOptions, scenario_digest, writer_id};
 use runi_io::StorageError;
-use runi_io::connector::{Done, Target, parse};
+use runi_io::connector::{IntervalCompletion, StateTarget, parse_marker};
 use runi_model::interval::Interval;
-use runi_model::ir::{Location, Pipeline, Route, SinkNode};
+use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkNode};
 use std::collections::BTreeMap;
 
-/// Stands in place of the code in a note that takes another one back. It sorts after each code.
+/// Stands in place of the code in a marker that takes another one back. It sorts after each code.
 const UNDONE: &str = "undone";
 
-/// The notes of a scenario with `@interval`.
+/// The markers of a scenario with `@interval`.
 #[derive(Debug)]
-pub struct Notes<'a> {
+pub struct IntervalMarkers<'a> {
     options: &'a RunOptions,
-    /// Each with the name of its notes.
-    places: Vec<(Location, String)>,
+    /// Each with the name of its markers.
+    places: Vec<(DataLocation, String)>,
     code: String,
 }
 
-impl<'a> Notes<'a> {
+impl<'a> IntervalMarkers<'a> {
     /// `pipeline` is the one for all intervals, not that of [`Pipeline::during`].
     #[must_use]
     pub fn of(pipeline: &Pipeline, options: &'a RunOptions) -> Self {
@@ -31,13 +31,13 @@ impl<'a> Notes<'a> {
         let has_rows = pipeline
             .sinks
             .iter()
-            .any(|sink| sink.route != Route::Invalid);
+            .any(|sink| sink.route != RowRoute::Invalid);
         let sinks = pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.route != Route::Invalid || !has_rows);
+            .filter(|sink| sink.route != RowRoute::Invalid || !has_rows);
 
-        let series = series(&options.project, pipeline);
+        let writer_id = writer_id(&options.project, pipeline);
         let place = |sink: &SinkNode| {
             let location = options.connectors.written(&sink.location);
             let place = place(sink, location.clone());
@@ -46,7 +46,7 @@ impl<'a> Notes<'a> {
                 .path
                 .strip_prefix(&place.path)
                 .unwrap_or(&location.path);
-            (place, format!("{series}\0{rest}"))
+            (place, format!("{writer_id}\0{rest}"))
         };
         let places = sinks.map(place).collect();
 
@@ -71,23 +71,25 @@ impl<'a> Notes<'a> {
     /// The intervals that all outputs have, each with its last run.
     ///
     /// # Errors
-    /// When the place of an output cannot be read.
-    pub fn read(&self) -> Result<BTreeMap<Interval, Done>, EngineError> {
-        let mut common: Option<BTreeMap<Interval, Done>> = None;
+    /// When the location of an output cannot be read.
+    pub fn read(&self) -> Result<BTreeMap<Interval, IntervalCompletion>, EngineError> {
+        let mut common: Option<BTreeMap<Interval, IntervalCompletion>> = None;
         for target in self.targets() {
             let Some(store) = self.options.connectors.get(target.location)?.markers() else {
                 return Ok(BTreeMap::new());
             };
-            let notes = store.markers(&target)?;
-            if !notes.is_empty() && !self.options.rerun.is_requested() {
+            let markers = store.markers(&target)?;
+            if !markers.is_empty() && !self.options.rerun.is_requested() {
                 store.verify_markers(&target)?;
             }
 
-            let mut found: Vec<(Interval, Done)> =
-                notes.iter().filter_map(|note| parse(note)).collect();
+            let mut found: Vec<(Interval, IntervalCompletion)> = markers
+                .iter()
+                .filter_map(|marker| parse_marker(marker))
+                .collect();
             found.sort();
-            // Of several notes, the map keeps the last one.
-            let mut found: BTreeMap<Interval, Done> = found.into_iter().collect();
+            // Of several markers, the map keeps the last one.
+            let mut found: BTreeMap<Interval, IntervalCompletion> = found.into_iter().collect();
             found.retain(|interval, done| {
                 let other = common.as_mut().map(|common| common.remove(interval));
                 let is_done = done.code != UNDONE && !matches!(other, Some(None));
@@ -106,15 +108,19 @@ impl<'a> Notes<'a> {
     /// Makes an interval count as missing until its next run has published it. Otherwise, nobody would notice if that run were killed halfway.
     ///
     /// # Errors
-    /// When the place of an output cannot be written.
-    pub fn take_back(&self, interval: Interval, done: &Done) -> Result<(), EngineError> {
+    /// When the location of an output cannot be written.
+    pub fn take_back(
+        &self,
+        interval: Interval,
+        done: &IntervalCompletion,
+    ) -> Result<(), EngineError> {
         Ok(self.write(&format!("{interval}_{}_{UNDONE}", done.run_id))?)
     }
 
-    /// Notes that a run has published an interval.
+    /// Records that a run has published an interval.
     ///
     /// # Errors
-    /// When the place of an output cannot be written.
+    /// When the location of an output cannot be written.
     pub fn add(&self, interval: &str, run_id: &str) -> Result<(), EngineError> {
         self.write(&format!("{interval}_{run_id}_{}", self.code))
             .map_err(|error| EngineError::Storage(StorageError::NotLogged {
@@ -134,17 +140,17 @@ impl<'a> Notes<'a> {
         Ok(())
     }
 
-    fn targets(&self) -> impl Iterator<Item = Target<'_>> {
-        self.places.iter().map(|(location, series)| Target {
+    fn targets(&self) -> impl Iterator<Item = StateTarget<'_>> {
+        self.places.iter().map(|(location, writer_id)| StateTarget {
             root: &self.options.root,
             location,
-            series,
+            writer_id,
         })
     }
 }
 
 /// The table or the directory that has the rows of all intervals.
-fn place(sink: &SinkNode, location: Location) -> Location {
+fn place(sink: &SinkNode, location: DataLocation) -> DataLocation {
     let fixed = location.path.split("${").next().unwrap_or_default();
     let is_directory = location.format.is_versioned() || !sink.partition.is_empty();
     if location.format.is_database() || is_directory && fixed == location.path {
@@ -154,5 +160,5 @@ fn place(sink: &SinkNode, location: Location) -> Location {
         .rfind('/')
         .and_then(|at| fixed.get(..=at))
         .unwrap_or("./");
-    Location::new(directory, location.format.clone())
+    DataLocation::new(directory, location.format.clone())
 }

@@ -1,7 +1,7 @@
 //! Recognizes files that have another format than their source expects, by their first bytes.
 
 use runi_io::source::{DataFile, SourceSpec};
-use runi_model::ir::{Compression, Format, System};
+use runi_model::ir::{Compression, DatabaseSystem, StorageFormat};
 use std::io::Read;
 
 /// The number of bytes that are compared. All of [`KNOWN`] are shorter.
@@ -77,7 +77,7 @@ pub(crate) fn explain(
     let format = &spec.location.format;
     let is_text = matches!(
         format,
-        Format::Csv(_) | Format::FixedWidth(_) | Format::Json { .. }
+        StorageFormat::Csv(_) | StorageFormat::FixedWidth(_) | StorageFormat::Json { .. }
     );
 
     if let Some((_, name, extension, program)) = COMPRESSIONS
@@ -97,7 +97,7 @@ pub(crate) fn explain(
     }
 
     match start {
-        _ if System::of_file(start) == Some(System::DuckDb) => {
+        _ if DatabaseSystem::of_file(start) == Some(DatabaseSystem::DuckDb) => {
             Some("is a DuckDB database; read it with `type=duckdb` and `table=`".to_owned())
         }
         [1..=255, 0, 1..=255, 0, ..] => {

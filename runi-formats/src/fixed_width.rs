@@ -1,12 +1,16 @@
 //! Reads text whose cells have fixed positions.
 
 use crate::path_columns;
-use crate::text::{Framing, Marks, Refusal, Span, TextFile, TextFormat, TextReader, head};
+use crate::text::{
+    Framing, RecordRejection, RecordSpan, SpecialBytes, TextFile, TextFormat, TextReader, head,
+};
 use runi_io::StorageError;
-use runi_io::cell::{Cell, Kind};
+use runi_io::cell::{CellKind, CellSpan};
 use runi_io::rows::RawCell;
 use runi_io::source::drift::{self, ColumnMatch};
-use runi_io::source::{DataFile, Drift, OpenSource, ReadOptions, SourceSpec, contract_schema};
+use runi_io::source::{
+    DataFile, OpenSource, ReadOptions, SchemaDrift, SourceSpec, contract_schema,
+};
 use runi_model::ir::FixedWidth;
 use std::sync::Arc;
 
@@ -45,7 +49,7 @@ pub(crate) fn open(
         contract_schema(contract),
         ColumnMatch::by_name(contract, &names),
     );
-    let columns = Arc::new(Columns {
+    let columns = Arc::new(FixedWidthColumns {
         format: format.clone(),
         names,
         targets: matched.fields,
@@ -59,8 +63,9 @@ pub(crate) fn open(
             columns.names.iter().any(|column| column == name)
         });
         // The source states the order of the columns, and not the file.
-        let is_drift = |drift: &&Drift| {
-            !matches!(drift, Drift::Reordered { .. }) && path_columns::remains(drift, &in_path)
+        let is_drift = |drift: &&SchemaDrift| {
+            !matches!(drift, SchemaDrift::Reordered { .. })
+                && path_columns::remains(drift, &in_path)
         };
         drifts.extend(
             matched
@@ -88,7 +93,7 @@ pub(crate) fn open(
 }
 
 #[derive(Debug)]
-struct Columns {
+struct FixedWidthColumns {
     format: FixedWidth,
     names: Vec<String>,
     /// The field of each column.
@@ -97,14 +102,14 @@ struct Columns {
     width: usize,
 }
 
-impl Columns {
+impl FixedWidthColumns {
     /// Calls `each` with the cell of each column, without its padding. The line starts at `base` of its piece.
     fn cells(
         &self,
         line: &[u8],
         base: usize,
-        mut each: impl FnMut(usize, Cell),
-    ) -> Result<(), Refusal> {
+        mut each: impl FnMut(usize, CellSpan),
+    ) -> Result<(), RecordRejection> {
         let starts: Option<Vec<usize>> = (!line.is_ascii()).then(|| {
             line.iter()
                 .enumerate()
@@ -131,7 +136,7 @@ impl Columns {
             );
             // Editors remove the spaces at the end of a line. But a value that is aligned to the right has lost characters.
             if length < column.end as usize && indent > 0 && !text.is_empty() {
-                return Err(Refusal::Malformed(format!(
+                return Err(RecordRejection::Malformed(format!(
                     "has {length} characters, and ends in the middle of a cell"
                 )));
             }
@@ -141,9 +146,9 @@ impl Columns {
             each(
                 at,
                 if is_null {
-                    Cell::NULL
+                    CellSpan::NULL
                 } else {
-                    Cell::new(Kind::Bare, start, start + text.len())
+                    CellSpan::new(CellKind::Bare, start, start + text.len())
                 },
             );
         }
@@ -161,7 +166,7 @@ impl Columns {
                     .trim_ascii()
                     .is_empty() =>
             {
-                Err(Refusal::Malformed(format!(
+                Err(RecordRejection::Malformed(format!(
                     "has {length} characters, expected {}",
                     last.end
                 )))
@@ -171,16 +176,16 @@ impl Columns {
     }
 }
 
-impl TextFormat for Arc<Columns> {
+impl TextFormat for Arc<FixedWidthColumns> {
     fn split(
         &self,
         data: &[u8],
-        span: Span,
-        _: Marks,
-        cells: &mut Vec<Cell>,
-    ) -> Result<(), Refusal> {
+        span: RecordSpan,
+        _: SpecialBytes,
+        cells: &mut Vec<CellSpan>,
+    ) -> Result<(), RecordRejection> {
         let base = cells.len();
-        cells.resize(base + self.width, Cell::NULL);
+        cells.resize(base + self.width, CellSpan::NULL);
         self.cells(span.slice(data), span.start as usize, |column, cell| {
             if let Some(slot) = self
                 .targets

@@ -10,12 +10,12 @@
 //!
 //! ```
 //! use runi_io::source::{DataFile, ReadOptions, SourceSpec};
-//! use runi_model::ir::{Compression, Format, Location};
+//! use runi_model::ir::{Compression, StorageFormat, DataLocation};
 //! use std::path::Path;
 //!
 //! let content = bytes::Bytes::from(r#"{"city": "Lima"}"#);
 //! let file = DataFile::fixed("cities.jsonl", content.len() as u64, content);
-//! let location = Location::new("cities.jsonl", Format::Json { compression: Compression::None });
+//! let location = DataLocation::new("cities.jsonl", StorageFormat::Json { compression: Compression::None });
 //! let spec = SourceSpec::of("cities", &location, None, Path::new("."));
 //!
 //! let source = runi_formats::open_files(&spec, vec![file], &ReadOptions::default())?;
@@ -44,4 +44,4 @@ pub mod typed;
 mod writer;
 
 pub use open::open_files;
-pub use writer::{Encoding, FormatWriter};
+pub use writer::{FileEncoding, FormatWriter};

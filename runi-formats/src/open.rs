@@ -3,7 +3,7 @@
 use crate::sheet;
 use runi_io::StorageError;
 use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec};
-use runi_model::ir::Format;
+use runi_model::ir::StorageFormat;
 
 /// Opens files in the format of the source: reads their start and compares their columns with the contract. With `since=last`, it leaves
 /// out the files that an earlier run has read.
@@ -41,14 +41,14 @@ pub fn open_files(
     };
 
     match &spec.location.format {
-        Format::FixedWidth(format) => crate::fixed_width::open(spec, format, files, options),
-        Format::Spreadsheet(format) => sheet::open(spec, format, files, options),
-        Format::Csv(format) => crate::csv::read::open(spec, format, files, options),
-        Format::Json { .. } => crate::json::read::open(spec, files, options),
-        Format::Parquet { .. } => crate::parquet::read::open(spec, files, options),
-        Format::Arrow => crate::ipc::read::open(spec, files, options),
-        Format::Plugin(used) => crate::plugin::read::open_files(spec, used, files, options),
-        _ => Err(StorageError::Engine {
+        StorageFormat::FixedWidth(format) => crate::fixed_width::open(spec, format, files, options),
+        StorageFormat::Spreadsheet(format) => sheet::open(spec, format, files, options),
+        StorageFormat::Csv(format) => crate::csv::read::open(spec, format, files, options),
+        StorageFormat::Json { .. } => crate::json::read::open(spec, files, options),
+        StorageFormat::Parquet { .. } => crate::parquet::read::open(spec, files, options),
+        StorageFormat::Arrow => crate::ipc::read::open(spec, files, options),
+        StorageFormat::Plugin(used) => crate::plugin::read::open_files(spec, used, files, options),
+        _ => Err(StorageError::Other {
             context: format!("cannot open source `{}`", spec.name),
             message: "a table is not a file".to_owned(),
         }),

@@ -1,12 +1,12 @@
 //! Columns that are only in the path of a file, such as `day` in `sales/day=2026-01-05/part-0.parquet`.
 
-use crate::convert::{Cells, ParsedColumn};
+use crate::convert::{ColumnCells, ParsedColumn};
 use arrow::array::{ArrayRef, UInt32Array};
 use arrow::buffer::{BooleanBuffer, Buffer};
 use arrow::compute::take;
 use arrow::datatypes::{DataType, FieldRef, Schema};
-use runi_io::cell::{Cell, Kind};
-use runi_io::source::{DataFile, Drift, SourceSpec};
+use runi_io::cell::{CellKind, CellSpan};
+use runi_io::source::{DataFile, SchemaDrift, SourceSpec};
 use runi_io::{StorageError, hive};
 use std::collections::HashMap;
 
@@ -31,8 +31,8 @@ pub(crate) fn values(
 }
 
 /// Whether drift remains although the path has these values.
-pub(crate) fn remains(drift: &Drift, values: &PathValues) -> bool {
-    !matches!(drift, Drift::Missing { field, .. } if values.contains_key(field))
+pub(crate) fn remains(drift: &SchemaDrift, values: &PathValues) -> bool {
+    !matches!(drift, SchemaDrift::Missing { field, .. } if values.contains_key(field))
 }
 
 /// The columns of the file and those of its path. These have their types and their places from `wanted`, so they cause no drift.
@@ -60,21 +60,23 @@ pub(crate) fn with_values(file: &Schema, values: &PathValues, wanted: &Schema) -
 
 /// A column that has the same value in all rows of a file.
 #[derive(Debug)]
-pub(crate) struct Constant {
+pub(crate) struct ConstantColumn {
     value: ArrayRef,
     /// Whether the text could not be converted.
     has_failed: bool,
 }
 
-impl Constant {
+impl ConstantColumn {
     /// # Errors
     /// When no text can be converted to this type.
     pub(crate) fn new(ty: &DataType, text: Option<&str>) -> Result<Self, StorageError> {
         let data = Buffer::from(text.unwrap_or_default().as_bytes());
-        let cell = text.map_or(Cell::NULL, |text| Cell::new(Kind::Bare, 0, text.len()));
+        let cell = text.map_or(CellSpan::NULL, |text| {
+            CellSpan::new(CellKind::Bare, 0, text.len())
+        });
         let built = crate::convert::build(
             ty,
-            &Cells {
+            &ColumnCells {
                 data: &data,
                 cells: &[cell],
                 width: 1,
@@ -92,7 +94,7 @@ impl Constant {
     /// The column for a batch, and the rows whose value could not be converted.
     pub(crate) fn repeat(&self, rows: usize) -> Result<ParsedColumn, StorageError> {
         let array = take(&self.value, &UInt32Array::from(vec![0; rows]), None);
-        let array = array.map_err(StorageError::engine(
+        let array = array.map_err(StorageError::context(
             "cannot repeat the value of a partition",
         ))?;
         Ok(ParsedColumn {

@@ -2,13 +2,13 @@
 //!
 //! Tests use this to compare the results of a run with expected values. The conversions never round or truncate.
 
-use crate::convert::Cells;
+use crate::convert::ColumnCells;
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::{BooleanBuffer, Buffer};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type};
-use runi_io::cell::{Cell, Kind, MAX_BYTES};
-use runi_io::json::Scanner;
+use runi_io::cell::{CellKind, CellSpan, MAX_BYTES};
+use runi_io::json::JsonScanner;
 use runi_io::types::{from_arrow, to_arrow};
 use runi_io::{StorageError, canonical};
 
@@ -64,19 +64,19 @@ pub fn values<'a>(
             Some(text) if data.len() + text.len() <= MAX_BYTES => {
                 let start = data.len();
                 data.extend_from_slice(text.as_bytes());
-                Cell::new(Kind::Bare, start, data.len())
+                CellSpan::new(CellKind::Bare, start, data.len())
             }
             Some(_) => {
-                return Err(StorageError::engine("cannot read text")(
+                return Err(StorageError::context("cannot read text")(
                     "the column is larger than 256 MiB",
                 ));
             }
-            None => Cell::NULL,
+            None => CellSpan::NULL,
         });
     }
 
     let data = Buffer::from_vec(data);
-    let cells = Cells {
+    let cells = ColumnCells {
         data: &data,
         cells: &cells,
         width: 1,
@@ -97,7 +97,7 @@ pub fn values<'a>(
 pub fn texts(array: &ArrayRef) -> Result<Vec<Option<String>>, StorageError> {
     let array = match engine_type(array.data_type()) {
         Some(ty) if ty != *array.data_type() => {
-            cast(array, &ty).map_err(StorageError::engine("cannot write a value as text"))?
+            cast(array, &ty).map_err(StorageError::context("cannot write a value as text"))?
         }
         _ => ArrayRef::clone(array),
     };
@@ -111,7 +111,7 @@ pub fn texts(array: &ArrayRef) -> Result<Vec<Option<String>>, StorageError> {
 
     if runi_io::json::has_json(array.data_type()) {
         let texts = runi_io::json::encode(&array)
-            .map_err(StorageError::engine("cannot write a value as text"))?;
+            .map_err(StorageError::context("cannot write a value as text"))?;
         return Ok(texts.iter().map(|text| text.map(str::to_owned)).collect());
     }
 
@@ -158,12 +158,12 @@ pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, J
     };
 
     if text.trim_start().starts_with('[') {
-        let whole = Scanner::new(text.as_bytes(), 0, text.len())
+        let whole = JsonScanner::new(text.as_bytes(), 0, text.len())
             .whole()
             .map_err(JsonRecordError::syntax)?;
         let start = whole.start() as usize;
         let mut objects = Vec::new();
-        let mut inner = Scanner::new(
+        let mut inner = JsonScanner::new(
             text.as_bytes(),
             start,
             start + whole.bytes(text.as_bytes()).len(),
@@ -195,13 +195,13 @@ fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, JsonRecordError>
     let mut entries: JsonRecord = Vec::new();
     let mut duplicate = None;
 
-    let mut put = |key: Cell, value: Cell| {
+    let mut put = |key: CellSpan, value: CellSpan| {
         let key = key.text(bytes, b'"').unwrap_or_default();
         if entries.iter().any(|(known, _)| *known == key) {
             duplicate = Some(key.clone());
         }
         let text = match value.kind() {
-            Kind::Text | Kind::Escaped if json.contains(&key.as_str()) => Some(format!(
+            CellKind::Text | CellKind::Escaped if json.contains(&key.as_str()) => Some(format!(
                 "\"{}\"",
                 String::from_utf8_lossy(value.bytes(bytes))
             )),
@@ -210,7 +210,7 @@ fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, JsonRecordError>
         entries.push((key, text));
     };
 
-    Scanner::new(bytes, 0, bytes.len())
+    JsonScanner::new(bytes, 0, bytes.len())
         .record(&mut put)
         .map_err(JsonRecordError::syntax)?;
     match duplicate {

@@ -2,7 +2,7 @@
 
 use crate::csv::write::CsvEncoder;
 use crate::encode::output::CompressedOutput;
-use crate::encode::{EncodeError, Encoded, Encoder, Output, columns};
+use crate::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput, columns};
 use crate::ipc::write::ArrowEncoder;
 use crate::json::write::JsonEncoder;
 use crate::parquet::ParquetEncoder;
@@ -11,8 +11,8 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::{FieldRef, SchemaRef};
 use runi_io::StorageError;
 use runi_io::secret::FileKey;
-use runi_io::sink::{Published, SinkSpec};
-use runi_model::ir::{Compression, Format, Location};
+use runi_io::sink::{CommittedOutput, SinkSpec};
+use runi_model::ir::{Compression, DataLocation, StorageFormat};
 use std::fmt;
 use std::fs::File;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ pub struct FormatWriter {
     sink: String,
     path: PathBuf,
     fields: Vec<FieldRef>,
-    encoder: Box<dyn Encoder>,
+    encoder: Box<dyn FileEncoder>,
     rows: u64,
 }
 
@@ -32,14 +32,14 @@ impl FormatWriter {
     /// `file` must be empty. `path` is where the output will be published, for messages and for the run log.
     ///
     /// # Errors
-    /// [`StorageError::Engine`] when the format does not support the columns, and [`StorageError::Io`] when the file cannot be written.
+    /// [`StorageError::Other`] when the format does not support the columns, and [`StorageError::Io`] when the file cannot be written.
     pub fn new(
         spec: &SinkSpec<'_>,
         path: impl Into<PathBuf>,
         file: File,
     ) -> Result<Self, StorageError> {
         Self::with_encoder(spec, path, file, |fields, output| {
-            Encoding::of(spec).encoder(fields, output)
+            FileEncoding::of(spec).encoder(fields, output)
         })
     }
 
@@ -51,12 +51,12 @@ impl FormatWriter {
         spec: &SinkSpec<'_>,
         path: impl Into<PathBuf>,
         file: File,
-        create: impl FnOnce(&[FieldRef], Output) -> Result<Box<dyn Encoder>, EncodeError>,
+        create: impl FnOnce(&[FieldRef], HashingOutput) -> Result<Box<dyn FileEncoder>, EncodeError>,
     ) -> Result<Self, StorageError> {
         let path = path.into();
-        let fields = Encoding::of(spec).fields(&spec.schema);
-        let encoder =
-            create(&fields, Output::new(file)).map_err(|error| error.at(spec.name, &path))?;
+        let fields = FileEncoding::of(spec).fields(&spec.schema);
+        let encoder = create(&fields, HashingOutput::new(file))
+            .map_err(|error| error.at(spec.name, &path))?;
 
         Ok(Self {
             sink: spec.name.to_owned(),
@@ -84,12 +84,12 @@ impl FormatWriter {
     ///
     /// # Errors
     /// As [`FormatWriter::new`].
-    pub fn finish(self) -> Result<Published, StorageError> {
-        let Encoded { bytes, digest } = self
+    pub fn finish(self) -> Result<CommittedOutput, StorageError> {
+        let EncodedFile { bytes, digest } = self
             .encoder
             .finish()
             .map_err(|error| error.at(&self.sink, &self.path))?;
-        Ok(Published {
+        Ok(CommittedOutput {
             path: self.path,
             bytes,
             digest,
@@ -110,14 +110,14 @@ impl fmt::Debug for FormatWriter {
 
 /// How rows become the bytes of a file.
 #[derive(Debug, Clone)]
-pub struct Encoding {
+pub struct FileEncoding {
     /// Its path only decides the compression.
-    pub location: Location,
+    pub location: DataLocation,
     metadata: Vec<(String, String)>,
     pub key: Option<FileKey>,
 }
 
-impl Encoding {
+impl FileEncoding {
     pub fn of(spec: &SinkSpec<'_>) -> Self {
         Self {
             location: spec.location.clone(),
@@ -127,9 +127,9 @@ impl Encoding {
     }
 
     /// Without metadata and encryption.
-    pub fn plain(format: Format) -> Self {
+    pub fn plain(format: StorageFormat) -> Self {
         Self {
-            location: Location::new("", format),
+            location: DataLocation::new("", format),
             metadata: Vec::new(),
             key: None,
         }
@@ -138,54 +138,53 @@ impl Encoding {
     /// The columns with the types that the format has for them.
     pub fn fields(&self, schema: &SchemaRef) -> Vec<FieldRef> {
         match self.location.format {
-            Format::FixedWidth(_) | Format::Spreadsheet(_) => columns::plain_fields(schema),
-            Format::Csv(_) | Format::Json { .. } | Format::Kafka(_) => {
+            StorageFormat::FixedWidth(_) | StorageFormat::Spreadsheet(_) => {
                 columns::plain_fields(schema)
             }
-            Format::Arrow | Format::Plugin(_) => columns::arrow_fields(schema),
-            Format::Parquet { .. } | Format::Delta | Format::Database { .. } => {
-                columns::parquet_fields(schema)
+            StorageFormat::Csv(_) | StorageFormat::Json { .. } | StorageFormat::Kafka(_) => {
+                columns::plain_fields(schema)
             }
-            Format::Postgres { .. } => columns::postgres_fields(schema),
+            StorageFormat::Arrow | StorageFormat::Plugin(_) => columns::arrow_fields(schema),
+            StorageFormat::Parquet { .. }
+            | StorageFormat::Delta
+            | StorageFormat::Database { .. } => columns::parquet_fields(schema),
+            StorageFormat::Postgres { .. } => columns::postgres_fields(schema),
         }
     }
 
     pub fn encoder(
         &self,
         fields: &[FieldRef],
-        output: Output,
-    ) -> Result<Box<dyn Encoder>, EncodeError> {
+        output: HashingOutput,
+    ) -> Result<Box<dyn FileEncoder>, EncodeError> {
         let compressed = |output, compression: Compression| {
             CompressedOutput::new(output, compression.resolve(&self.location.path))
         };
 
         Ok(match &self.location.format {
-            Format::FixedWidth(_) | Format::Spreadsheet(_) => {
+            StorageFormat::FixedWidth(_) | StorageFormat::Spreadsheet(_) => {
                 return Err(EncodeError::Unsupported(
                     "Runi only reads this format; write CSV instead".to_owned(),
                 ));
             }
-            Format::Csv(format) => Box::new(CsvEncoder::new(
+            StorageFormat::Csv(format) => Box::new(CsvEncoder::new(
                 compressed(output, format.compression)?,
                 format.clone(),
                 &self.location.shape,
                 fields,
             )?),
-            Format::Json { compression } => {
+            StorageFormat::Json { compression } => {
                 Box::new(JsonEncoder::new(compressed(output, *compression)?, fields))
             }
-            Format::Parquet { .. } | Format::Database { .. } => Box::new(ParquetEncoder::new(
-                output,
-                fields,
-                &self.metadata,
-                self.key.as_ref(),
-            )?),
-            Format::Arrow => Box::new(ArrowEncoder::new(output, fields, &self.metadata)?),
-            Format::Postgres { .. } => Box::new(RowEncoder::new(output, fields)),
-            Format::Plugin(used) => Box::new(crate::plugin::write::PluginEncoder::new(
+            StorageFormat::Parquet { .. } | StorageFormat::Database { .. } => Box::new(
+                ParquetEncoder::new(output, fields, &self.metadata, self.key.as_ref())?,
+            ),
+            StorageFormat::Arrow => Box::new(ArrowEncoder::new(output, fields, &self.metadata)?),
+            StorageFormat::Postgres { .. } => Box::new(RowEncoder::new(output, fields)),
+            StorageFormat::Plugin(used) => Box::new(crate::plugin::write::PluginEncoder::new(
                 output, fields, used,
             )),
-            Format::Delta | Format::Kafka(_) => {
+            StorageFormat::Delta | StorageFormat::Kafka(_) => {
                 return Err(EncodeError::Unsupported(
                     "this is not a file format".to_owned(),
                 ));

@@ -3,15 +3,15 @@
 //! Other formats allow what contracts do not: patterns with look-around, defaults of the wrong type, bounds in the wrong order. Importers
 //! convert everything that they know, and [`remove_invalid_parts`] removes the rest. So generated contracts always pass `runi check`.
 
-use crate::import::Input;
-use crate::{ImportError, Imported, Loss};
+use crate::import::ImportInput;
+use crate::{ConversionLoss, ImportError, ImportedContracts};
 use runi_lang::ast::{ItemSpans, StepDef};
 use runi_lang::check::{ContractEntry, StepEntry, StepKey, WorkspaceLookup, check_contract};
 use runi_lang::syntax::write::{self, UnwritablePart};
 use runi_lang::syntax::{FileKind, parse};
 use runi_lang::workspace::{Environment, Herd};
 use runi_model::contract::{Contract, Field};
-use runi_model::diagnostic::{At, Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, SpanTarget};
 use runi_model::diagnostics::interop::unwritable;
 use runi_model::diagnostics::names::UNKNOWN_CONTRACT;
 use runi_sql::DataFusionEngine;
@@ -75,9 +75,9 @@ pub(crate) fn find_errors(
 
 /// The smallest item of the contract that contains a problem.
 fn item_of(problem: &Diagnostic, spans: &ItemSpans) -> Option<String> {
-    match &problem.place.at {
-        At::Item(item) => Some(item.0.clone()),
-        At::Range(range) => {
+    match &problem.span.at {
+        SpanTarget::Item(item) => Some(item.0.clone()),
+        SpanTarget::Range(range) => {
             let around = spans
                 .0
                 .iter()
@@ -86,7 +86,7 @@ fn item_of(problem: &Diagnostic, spans: &ItemSpans) -> Option<String> {
                 .min_by_key(|(_, span)| span.len())
                 .map(|(key, _)| key.clone())
         }
-        At::File => None,
+        SpanTarget::File => None,
     }
 }
 
@@ -95,9 +95,9 @@ fn item_of(problem: &Diagnostic, spans: &ItemSpans) -> Option<String> {
 /// # Errors
 /// A contract cannot be written to a file, or an invalid part cannot be removed on its own.
 pub(crate) fn remove_invalid_parts(
-    mut imported: Imported,
-    input: &Input<'_>,
-) -> Result<Imported, ImportError> {
+    mut imported: ImportedContracts,
+    input: &ImportInput<'_>,
+) -> Result<ImportedContracts, ImportError> {
     let mut diagnostics = Vec::new();
     for contract in &mut imported.contracts {
         // Each iteration removes one part, or ends the loop.
@@ -105,7 +105,11 @@ pub(crate) fn remove_invalid_parts(
             let errors = match find_errors(contract) {
                 Ok(errors) => errors,
                 Err(error) => {
-                    diagnostics.push(unwritable(Place::file(input.name), &error.at, &error.why));
+                    diagnostics.push(unwritable(
+                        DiagnosticSpan::file(input.name),
+                        &error.at,
+                        &error.why,
+                    ));
                     break;
                 }
             };
@@ -115,10 +119,14 @@ pub(crate) fn remove_invalid_parts(
 
             let item = item.as_deref().unwrap_or(&contract.name).to_owned();
             let Some(removed) = remove_item(contract, &item) else {
-                diagnostics.push(unwritable(Place::file(input.name), &item, &problem.message));
+                diagnostics.push(unwritable(
+                    DiagnosticSpan::file(input.name),
+                    &item,
+                    &problem.message,
+                ));
                 break;
             };
-            imported.losses.push(Loss::new(
+            imported.losses.push(ConversionLoss::new(
                 field_path(&contract.name, &item),
                 format!("{removed} is dropped: {}", problem.message),
             ));
@@ -236,22 +244,22 @@ fn remove_field_tag(field: &mut Field, tag: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::import::Options;
+    use crate::import::ImportOptions;
 
-    fn check(text: &str) -> Result<Imported, ImportError> {
+    fn check(text: &str) -> Result<ImportedContracts, ImportError> {
         let (file, problems) = runi_lang::lower::contracts("c", &parse(text, FileKind::Contract));
         assert!(problems.is_empty(), "{problems:?}");
-        let options = Options::default();
-        let input = Input {
+        let options = ImportOptions::default();
+        let input = ImportInput {
             name: "c",
             bytes: b"",
             path: None,
             options: &options,
         };
         remove_invalid_parts(
-            Imported {
+            ImportedContracts {
                 contracts: file.contracts,
-                ..Imported::default()
+                ..ImportedContracts::default()
             },
             &input,
         )

@@ -1,13 +1,17 @@
 //! Compares a contract with its exported form, imported again. Each difference is a loss: this is for formats that cannot store extra
 //! attributes.
 
-use crate::loss::Loss;
+use crate::loss::ConversionLoss;
 use crate::parts::{self, ContractParts};
 use runi_model::contract::{Contract, Field};
 use serde_json::Value;
 
 /// Returns one loss for each difference between a contract and its exported form.
-pub(crate) fn losses(format: &str, original: &Contract, reimported: &Contract) -> Vec<Loss> {
+pub(crate) fn losses(
+    format: &str,
+    original: &Contract,
+    reimported: &Contract,
+) -> Vec<ConversionLoss> {
     let mut losses = Vec::new();
     compare(
         format,
@@ -34,7 +38,7 @@ pub(crate) fn losses(format: &str, original: &Contract, reimported: &Contract) -
                 &self::field(there),
                 &mut losses,
             ),
-            None => losses.push(Loss::new(
+            None => losses.push(ConversionLoss::new(
                 at,
                 format!("the field is missing in the {format} output"),
             )),
@@ -92,7 +96,7 @@ fn items(
     what: &str,
     original: &[Value],
     reimported: &[Value],
-    losses: &mut Vec<Loss>,
+    losses: &mut Vec<ConversionLoss>,
 ) {
     let before = losses.len();
     for item in original.iter().filter(|item| !reimported.contains(item)) {
@@ -102,7 +106,10 @@ fn items(
         } else {
             "cannot express"
         };
-        losses.push(Loss::new(at, format!("{format} {how} {what} (`{name}`)")));
+        losses.push(ConversionLoss::new(
+            at,
+            format!("{format} {how} {what} (`{name}`)"),
+        ));
     }
 
     for item in reimported.iter().filter(|item| {
@@ -110,14 +117,14 @@ fn items(
             .iter()
             .any(|other| identity(other) == identity(item))
     }) {
-        losses.push(Loss::new(
+        losses.push(ConversionLoss::new(
             at,
             format!("{format} adds {what} (`{}`)", identity(item)),
         ));
     }
 
     if losses.len() == before {
-        losses.push(Loss::new(
+        losses.push(ConversionLoss::new(
             at,
             format!("{format} changes the order of {what}"),
         ));
@@ -129,7 +136,7 @@ fn compare(
     at: &str,
     original: &ContractParts,
     reimported: &ContractParts,
-    losses: &mut Vec<Loss>,
+    losses: &mut Vec<ConversionLoss>,
 ) {
     for (key, value) in original {
         let what = tag(key);
@@ -158,11 +165,14 @@ fn compare(
             Some(there) => format!("{format} changes {what} from `{value}` to `{there}`"),
             None => format!("{format} cannot express {what}"),
         };
-        losses.push(Loss::new(at, message));
+        losses.push(ConversionLoss::new(at, message));
     }
 
     for key in reimported.keys().filter(|key| !original.contains_key(*key)) {
-        losses.push(Loss::new(at, format!("{format} adds {}", tag(key))));
+        losses.push(ConversionLoss::new(
+            at,
+            format!("{format} adds {}", tag(key)),
+        ));
     }
 }
 

@@ -1,11 +1,11 @@
 //! Errors of imports and exports.
 
 use runi_io::StorageError;
-use runi_model::diagnostic::{Code, Diagnostic};
+use runi_model::diagnostic::{Diagnostic, DiagnosticCode};
 use runi_model::diagnostics::interop;
 use runi_model::error::MissingFeature;
 
-/// An import that failed as a whole. Parts that a contract cannot express are a [`crate::Loss`] instead.
+/// An import that failed as a whole. Parts that a contract cannot express are a [`crate::ConversionLoss`] instead.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// The input is not valid in its format.
@@ -69,7 +69,7 @@ impl ImportError {
     /// The code for `runi explain`.
     #[must_use]
     pub fn code(&self) -> &str {
-        let code: &Code = match self {
+        let code: &DiagnosticCode = match self {
             Self::Unreadable { .. } | Self::Nothing { .. } => &interop::FOREIGN_UNREADABLE,
             Self::TooLarge { .. } => &interop::FOREIGN_TOO_LARGE,
             Self::Source { diagnostics } => {
@@ -84,7 +84,7 @@ impl ImportError {
     }
 }
 
-/// An export that failed as a whole. Parts that the format cannot express are a [`crate::Loss`] instead.
+/// An export that failed as a whole. Parts that the format cannot express are a [`crate::ConversionLoss`] instead.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{format}: {message}")]
 pub struct ExportError {

@@ -4,18 +4,18 @@
 //! retention. That is kept when the contract is generated again. If both define a part, the source takes precedence. A part that only the
 //! old contract has may also come from an earlier version of the source, which no longer has it. So earlier versions of both are compared.
 
-use crate::{Imported, Loss, comments};
+use crate::{ConversionLoss, ImportedContracts, comments};
 use runi_lang::lower;
 use runi_lang::syntax::write;
 use runi_lang::syntax::write::UnwritablePart;
 use runi_lang::syntax::{FileKind, SyntaxKind, SyntaxNode, fmt, parse};
-use runi_model::contract::{Contract, Field, Key, Reference};
+use runi_model::contract::{Contract, Field, ForeignKey, UniqueKey};
 use runi_model::diagnostics::interop::UNWRITABLE;
 use runi_model::types::DataType;
 
 /// A generated contract and its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Generated {
+pub struct GeneratedContract {
     /// The contract as defined in the file.
     pub contract: Contract,
     /// The text of the whole file.
@@ -30,14 +30,14 @@ pub struct Generated {
 
 /// A contract and its source at an earlier time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Earlier {
+pub struct PreviousGeneration {
     pub written: Contract,
     /// The contract that the source defined.
     pub source: Contract,
 }
 
 /// Whether a part came from the source: when the contract got it, the source had it too. `earlier` begins with the newest version.
-fn is_from_source(earlier: &[Earlier], has_part: impl Fn(&Contract) -> bool) -> bool {
+fn is_from_source(earlier: &[PreviousGeneration], has_part: impl Fn(&Contract) -> bool) -> bool {
     earlier
         .iter()
         .take_while(|earlier| has_part(&earlier.written))
@@ -73,11 +73,11 @@ impl GenerateError {
 pub fn generate(
     new: &Contract,
     old: Option<&str>,
-    earlier: &[Earlier],
-) -> Result<Generated, GenerateError> {
+    earlier: &[PreviousGeneration],
+) -> Result<GeneratedContract, GenerateError> {
     let Some(old) = old else {
         let text = write::contract(new)?;
-        return Ok(Generated {
+        return Ok(GeneratedContract {
             contract: new.clone(),
             text,
             kept: Vec::new(),
@@ -98,7 +98,7 @@ pub fn generate(
         let mut text = fmt::format(old, FileKind::Contract);
         text.push('\n');
         text.push_str(&write::contract(new)?);
-        return Ok(Generated {
+        return Ok(GeneratedContract {
             contract: new.clone(),
             text,
             kept: Vec::new(),
@@ -116,7 +116,7 @@ pub fn generate(
         .map(|field| field.name.clone())
         .collect();
     if contract == before {
-        return Ok(Generated {
+        return Ok(GeneratedContract {
             contract,
             text: old.to_owned(),
             kept,
@@ -150,7 +150,7 @@ pub fn generate(
         None => (write::file(&all)?, has_comments(&parsed.syntax())),
     };
 
-    Ok(Generated {
+    Ok(GeneratedContract {
         contract,
         text,
         kept,
@@ -161,7 +161,7 @@ pub fn generate(
 
 /// Drops references to contracts that are neither imported nor `known`, since the compiler would reject them. Each one is reported as a
 /// loss.
-pub fn drop_unknown_references(sources: &mut [(String, Imported)], known: &[String]) {
+pub fn drop_unknown_references(sources: &mut [(String, ImportedContracts)], known: &[String]) {
     let made: Vec<String> = sources
         .iter()
         .flat_map(|(_, imported)| &imported.contracts)
@@ -170,14 +170,14 @@ pub fn drop_unknown_references(sources: &mut [(String, Imported)], known: &[Stri
 
     for (_, imported) in sources {
         for contract in &mut imported.contracts {
-            let (kept, gone): (Vec<Reference>, Vec<Reference>) =
+            let (kept, gone): (Vec<ForeignKey>, Vec<ForeignKey>) =
                 std::mem::take(&mut contract.references)
                     .into_iter()
                     .partition(|reference| {
                         made.contains(&reference.contract) || known.contains(&reference.contract)
                     });
             contract.references = kept;
-            for Reference {
+            for ForeignKey {
                 column,
                 contract: to,
                 target,
@@ -189,7 +189,7 @@ pub fn drop_unknown_references(sources: &mut [(String, Imported)], known: &[Stri
                 );
                 imported
                     .losses
-                    .push(Loss::new(contract.name.clone(), message));
+                    .push(ConversionLoss::new(contract.name.clone(), message));
             }
         }
     }
@@ -297,7 +297,11 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
 /// Adds the parts to an imported contract that only the old one has, unless they came from an earlier version of the source. Also returns the
 /// names of these parts.
 #[must_use]
-pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, Vec<String>) {
+pub fn merge(
+    new: &Contract,
+    old: &Contract,
+    earlier: &[PreviousGeneration],
+) -> (Contract, Vec<String>) {
     let mut kept = Vec::new();
     let plain = Contract::new(&new.name);
     let mut out = new.clone();
@@ -391,9 +395,14 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
 }
 
 /// Keeps the hand-written keys of `old` whose columns still exist, and reports each to `keep`.
-fn merge_keys(out: &mut Contract, old: &Contract, earlier: &[Earlier], mut keep: impl FnMut(&str)) {
+fn merge_keys(
+    out: &mut Contract,
+    old: &Contract,
+    earlier: &[PreviousGeneration],
+    mut keep: impl FnMut(&str),
+) {
     let names: Vec<&str> = out.fields.iter().map(|field| field.name.as_str()).collect();
-    let has_columns = |key: &Key| {
+    let has_columns = |key: &UniqueKey| {
         key.columns
             .iter()
             .all(|column| names.contains(&column.as_str()))
@@ -451,7 +460,11 @@ fn reads_json_as_text(old: &DataType, new: &DataType) -> bool {
 }
 
 /// Adds the parts that only the old field has, unless they came from an earlier version of the source, and returns their names.
-fn merge_field(field: &mut Field, old: &Field, earlier: &[Earlier]) -> Vec<&'static str> {
+fn merge_field(
+    field: &mut Field,
+    old: &Field,
+    earlier: &[PreviousGeneration],
+) -> Vec<&'static str> {
     let mut words = Vec::new();
     let is_from_source = |has_part: &dyn Fn(&Field) -> bool| {
         is_from_source(earlier, |contract| {

@@ -1,7 +1,7 @@
 //! Imports contracts from other schema formats, and exports them.
 //!
 //! Nothing is lost silently: whatever a format or a contract cannot express is reported as a
-//! [`Loss`] with its location. [`import::Format`] and [`export::Format`] link to the
+//! [`ConversionLoss`] with its location. [`import::ImportFormat`] and [`export::ExportFormat`] link to the
 //! specifications.
 //!
 //! # Example
@@ -11,16 +11,16 @@
 //! ```
 //! use runi_interop::{export, import};
 //!
-//! let input = import::Input {
+//! let input = import::ImportInput {
 //!     name: "trade.sql",
 //!     bytes: b"create table trade (id bigint not null, note text)",
 //!     path: None,
 //!     options: &Default::default(),
 //! };
-//! let contracts = import::import(import::Format::Sql, &input)?.contracts;
+//! let contracts = import::import(import::ImportFormat::Sql, &input)?.contracts;
 //! assert!(contracts[0].fields[0].is_required());
 //!
-//! let avro = export::export(export::Format::Avro, &contracts, &Default::default())?;
+//! let avro = export::export(export::ExportFormat::Avro, &contracts, &Default::default())?;
 //! assert!(avro.files[0].text.contains("\"long\""));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
@@ -53,5 +53,5 @@ mod text;
 
 pub use annotate::annotate;
 pub use error::{ExportError, ImportError};
-pub use loss::{ImportNote, Imported, Loss};
+pub use loss::{ConversionLoss, ImportNote, ImportedContracts};
 pub use names::{contract_name, snake_case, table_contracts};

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 /// Something that the target of an import or export cannot express.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Loss {
+pub struct ConversionLoss {
     /// The location, in terms of the source: a path such as `schema[0].name`, `Struct.Field` or `table.column`.
     pub at: String,
     /// What is lost, why, and what replaces it: "a union of 3 types is read as `string`: contracts have no unions".
@@ -14,7 +14,7 @@ pub struct Loss {
     pub line: Option<u32>,
 }
 
-impl Loss {
+impl ConversionLoss {
     /// A loss whose line is unknown.
     pub(crate) fn new(at: impl Into<String>, message: impl Into<String>) -> Self {
         Self {
@@ -26,11 +26,11 @@ impl Loss {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Imported {
+pub struct ImportedContracts {
     /// In the order of the source.
     pub contracts: Vec<Contract>,
     /// What the contracts cannot express.
-    pub losses: Vec<Loss>,
+    pub losses: Vec<ConversionLoss>,
     /// How certain the guesses are, for samples.
     pub notes: Vec<ImportNote>,
     /// The words that mean null in a sample, such as `NA`.

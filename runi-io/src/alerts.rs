@@ -3,7 +3,7 @@
 use runi_http::{WebhookError, post_webhook};
 use runi_model::diagnostics::run::DRIFTED;
 use runi_model::ir::{AlertEvent, AlertNode, Pipeline};
-use runi_model::record::{Alert, AlertRecord, RunRecord, RunStatus};
+use runi_model::record::{AlertPayload, AlertRecord, RunRecord, RunStatus};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::Path;
@@ -26,7 +26,7 @@ enum AlertError {
 pub fn send_not_started(pipeline: &Pipeline, reasons: &[String], root: &Path) -> Vec<AlertRecord> {
     let at = crate::run_log::rfc3339(chrono::Utc::now());
     let run_id = uuid::Uuid::now_v7().to_string();
-    let payload = Alert {
+    let payload = AlertPayload {
         run_id: &run_id,
         scenario: &pipeline.scenario,
         environment: &pipeline.environment,
@@ -120,7 +120,7 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
                 continue;
             }
 
-            let payload = Alert {
+            let payload = AlertPayload {
                 run_id: &record.run_id,
                 scenario: &record.scenario,
                 environment: &record.environment,
@@ -136,7 +136,7 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
 }
 
 /// A failure does not fail the run, but is part of the returned record.
-fn send(alert: &AlertNode, payload: &Alert<'_>, root: &Path) -> AlertRecord {
+fn send(alert: &AlertNode, payload: &AlertPayload<'_>, root: &Path) -> AlertRecord {
     let address = alert.is_webhook();
     let result = if address {
         post(&alert.target, payload)
@@ -160,11 +160,11 @@ fn send(alert: &AlertNode, payload: &Alert<'_>, root: &Path) -> AlertRecord {
     }
 }
 
-fn post(url: &str, payload: &Alert<'_>) -> Result<(), AlertError> {
+fn post(url: &str, payload: &AlertPayload<'_>) -> Result<(), AlertError> {
     Ok(post_webhook(url, &serde_json::to_string(payload)?)?)
 }
 
-fn append(root: &Path, path: &str, payload: &Alert<'_>) -> Result<(), AlertError> {
+fn append(root: &Path, path: &str, payload: &AlertPayload<'_>) -> Result<(), AlertError> {
     // The same rules apply as for sinks: a relative path must not leave the workspace, not even through a link.
     let path = crate::path::output_file(root, path).map_err(io::Error::other)?;
     let mut line = serde_json::to_vec(payload)?;

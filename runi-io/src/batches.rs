@@ -292,13 +292,13 @@ pub fn buffers(batch: &RecordBatch) -> Vec<Buffer> {
 
 /// The memory of several batches. Buffers that they share count once.
 #[derive(Debug, Default)]
-pub struct Footprint {
+pub struct MemoryFootprint {
     /// How often each buffer is used, by its address.
     uses: FxHashMap<usize, usize>,
     bytes: usize,
 }
 
-impl Footprint {
+impl MemoryFootprint {
     /// Adds buffers. They must not be released before they are removed.
     pub fn add(&mut self, buffers: &[Buffer]) {
         for buffer in buffers {
@@ -435,7 +435,7 @@ mod tests {
         ]));
         let one = RecordBatch::try_from_iter([("a", Arc::clone(&texts))]).unwrap();
         let two = RecordBatch::try_from_iter([("a", Arc::clone(&texts)), ("b", texts)]).unwrap();
-        let mut footprint = Footprint::default();
+        let mut footprint = MemoryFootprint::default();
         footprint.add(&buffers(&one));
         let bytes = footprint.bytes();
         assert!(bytes > 100 * 16);

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Kind {
+pub enum CellKind {
     Null = 0,
     Bare = 1,
     /// A quoted CSV cell without doubled quotes. The bytes exclude the outer quotes.
@@ -24,7 +24,7 @@ pub enum Kind {
     Binary = 9,
 }
 
-impl Kind {
+impl CellKind {
     fn from_bits(bits: u32) -> Self {
         match bits {
             1 => Self::Bare,
@@ -48,24 +48,24 @@ impl Kind {
 
 /// Only eight bytes, because a batch has about a hundred thousand cells. The length (28 bits) and the kind (4 bits) share a word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cell {
+pub struct CellSpan {
     start: u32,
     length_and_kind: u32,
 }
 
 const KIND_BITS: u32 = 4;
 
-/// The maximum length of a [`Cell`].
+/// The maximum length of a [`CellSpan`].
 pub const MAX_BYTES: usize = (1 << (32 - KIND_BITS)) - 1;
 
-impl Cell {
+impl CellSpan {
     pub const NULL: Self = Self {
         start: 0,
         length_and_kind: 0,
     };
 
     /// The cell at `start..end`. It must be shorter than 256 MiB.
-    pub fn new(kind: Kind, start: usize, end: usize) -> Self {
+    pub fn new(kind: CellKind, start: usize, end: usize) -> Self {
         debug_assert!(end >= start && end - start < 1 << (32 - KIND_BITS));
         Self {
             start: start as u32,
@@ -74,8 +74,8 @@ impl Cell {
     }
 
     #[inline]
-    pub fn kind(self) -> Kind {
-        Kind::from_bits(self.length_and_kind & ((1 << KIND_BITS) - 1))
+    pub fn kind(self) -> CellKind {
+        CellKind::from_bits(self.length_and_kind & ((1 << KIND_BITS) - 1))
     }
 
     #[inline]
@@ -96,15 +96,15 @@ impl Cell {
     pub fn value(self, data: &[u8], quote: u8) -> Cow<'_, [u8]> {
         let bytes = self.bytes(data);
         match self.kind() {
-            Kind::Doubled => Cow::Owned(undouble(bytes, quote)),
-            Kind::Escaped => Cow::Owned(unescape(bytes)),
+            CellKind::Doubled => Cow::Owned(undouble(bytes, quote)),
+            CellKind::Escaped => Cow::Owned(unescape(bytes)),
             _ => Cow::Borrowed(bytes),
         }
     }
 
     /// The value as a text. `None` is null.
     pub fn text(self, data: &[u8], quote: u8) -> Option<String> {
-        (self.kind() != Kind::Null)
+        (self.kind() != CellKind::Null)
             .then(|| String::from_utf8_lossy(&self.value(data, quote)).into_owned())
     }
 }
@@ -142,12 +142,12 @@ mod tests {
     fn cells_keep_their_kind_and_value() {
         let data = br#"x"a""b"\u00e9"#;
         for (kind, start, end, value) in [
-            (Kind::Bare, 0, 1, "x"),
-            (Kind::Doubled, 1, 7, "a\"b"),
-            (Kind::Escaped, 7, 13, "é"),
-            (Kind::Null, 0, 0, ""),
+            (CellKind::Bare, 0, 1, "x"),
+            (CellKind::Doubled, 1, 7, "a\"b"),
+            (CellKind::Escaped, 7, 13, "é"),
+            (CellKind::Null, 0, 0, ""),
         ] {
-            let cell = Cell::new(kind, start, end);
+            let cell = CellSpan::new(kind, start, end);
             assert_eq!((cell.kind(), cell.start()), (kind, start as u32));
             assert_eq!(cell.value(data, b'"'), value.as_bytes());
         }

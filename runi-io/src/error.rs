@@ -1,7 +1,7 @@
 //! Storage errors, with stable codes.
 
 use runi_model::error::MissingFeature;
-use runi_model::ir::{Location, POSTGRES, System, scheme};
+use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, scheme};
 use runi_model::text::quoted;
 use runi_plugin::PluginError;
 use runi_state::StateError;
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 /// Who has to act. It determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Blame {
+pub enum ErrorCategory {
     /// The data or the workspace is wrong: exit code 1.
     Data,
     /// Something outside of the workspace is wrong, such as a missing file, a full disk or another run: exit code 4.
@@ -21,7 +21,7 @@ pub enum Blame {
     Interrupted,
 }
 
-impl Blame {
+impl ErrorCategory {
     /// Classifies the message of a library, which may embed an operating system error, as in
     /// "too many open files (os error 24)".
     #[must_use]
@@ -126,9 +126,9 @@ pub enum StorageError {
         "an earlier run has not published {} yet: {}: {}; solve this problem and run again, or delete `{}` to keep the outputs as they are now",
         quoted(&.0.missing), .0.code, .0.message, .0.journal.display()
     )]
-    Unfinished(Unfinished),
+    Unfinished(UnfinishedCommit),
 
-    /// A publish journal that is not trusted would write to a place that no sink of this workspace may write to.
+    /// A publish journal that is not trusted would write to a location that no sink of this workspace may write to.
     #[error("the publish journal `{}` would {step}, but {reason}, so nothing was done; delete it and run again", path.display())]
     Untrusted {
         path: PathBuf,
@@ -175,7 +175,7 @@ pub enum StorageError {
 
     /// An error of DataFusion, Arrow, Parquet or Delta that has no variant of its own, or a bug.
     #[error("{context}: {message}")]
-    Engine {
+    Other {
         /// The operation that failed, such as "cannot read a spool file".
         context: String,
         message: String,
@@ -186,7 +186,7 @@ pub enum StorageError {
     #[error("{message}")]
     External {
         code: &'static str,
-        category: Blame,
+        category: ErrorCategory,
         message: String,
     },
 }
@@ -203,7 +203,9 @@ fn missing(pattern: &str) -> String {
     if scheme(pattern) == Some(runi_model::ir::KAFKA) {
         return format!("the topic `{pattern}` does not exist");
     }
-    if scheme(pattern).is_some_and(|scheme| scheme == POSTGRES || System::parse(scheme).is_some()) {
+    if scheme(pattern)
+        .is_some_and(|scheme| scheme == POSTGRES || DatabaseSystem::parse(scheme).is_some())
+    {
         format!("the table `{pattern}` does not exist")
     } else {
         format!("no file matches `{pattern}`")
@@ -250,7 +252,7 @@ impl StorageError {
             Self::Secret { .. } => "E0808",
             Self::Busy { .. } => "E0809",
             Self::Interrupted => "E0810",
-            Self::Engine { .. } => "E0811",
+            Self::Other { .. } => "E0811",
             Self::Unfinished(_) => "E0812",
             Self::Changed { .. } => "E0813",
             Self::Untrusted { .. } => "E0814",
@@ -261,7 +263,7 @@ impl StorageError {
     }
 
     #[must_use]
-    pub fn blame(&self) -> Blame {
+    pub fn category(&self) -> ErrorCategory {
         match self {
             Self::Io { .. }
             | Self::NoConnector { .. }
@@ -273,15 +275,15 @@ impl StorageError {
             | Self::Untrusted { .. }
             | Self::NotLogged { .. }
             | Self::Incomplete { .. }
-            | Self::Unfinished(_) => Blame::Environment,
+            | Self::Unfinished(_) => ErrorCategory::Environment,
             Self::External { category, .. } => *category,
-            Self::Plugin { error, .. } if error.is_environmental() => Blame::Environment,
-            Self::Refused { .. } => Blame::Rival,
-            Self::Interrupted => Blame::Interrupted,
-            Self::Engine { message, .. } | Self::BadInput { message, .. } => {
-                Blame::of_message(message)
+            Self::Plugin { error, .. } if error.is_environmental() => ErrorCategory::Environment,
+            Self::Refused { .. } => ErrorCategory::Rival,
+            Self::Interrupted => ErrorCategory::Interrupted,
+            Self::Other { message, .. } | Self::BadInput { message, .. } => {
+                ErrorCategory::of_message(message)
             }
-            _ => Blame::Data,
+            _ => ErrorCategory::Data,
         }
     }
 
@@ -290,14 +292,14 @@ impl StorageError {
     pub fn environment(code: &'static str, message: String) -> Self {
         Self::External {
             code,
-            category: Blame::Environment,
+            category: ErrorCategory::Environment,
             message,
         }
     }
 
     /// No connector supports this location, or this operation on it.
     #[must_use]
-    pub fn no_connector(location: &Location) -> Self {
+    pub fn no_connector(location: &DataLocation) -> Self {
         Self::NoConnector {
             path: location.path.clone(),
         }
@@ -317,9 +319,9 @@ impl StorageError {
     }
 
     /// For `map_err`: adds the failed operation to the error of a library.
-    pub fn engine<E: std::fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
+    pub fn context<E: std::fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
         let context = context.into();
-        move |error| Self::Engine {
+        move |error| Self::Other {
             context,
             message: error.to_string(),
         }
@@ -327,15 +329,15 @@ impl StorageError {
 
     /// An error that can only be caused by a bug in the engine.
     pub fn bug(context: &str, reason: impl fmt::Display) -> Self {
-        Self::Engine {
+        Self::Other {
             context: context.to_owned(),
             message: format!("{reason}; this is a bug in Runi, please report it"),
         }
     }
 
-    /// The place of a sink, such as a table, does not accept its rows.
+    /// The location of a sink, such as a table, does not accept its rows.
     pub fn sink(name: &str, message: impl Into<String>) -> Self {
-        Self::Engine {
+        Self::Other {
             context: format!("cannot write to sink `{name}`"),
             message: message.into(),
         }
@@ -373,7 +375,7 @@ pub const LATER: &str = "run again later, or let `@retry(times=3, backoff=1m)` d
 
 /// A publish that cannot be completed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unfinished {
+pub struct UnfinishedCommit {
     /// The publish journal.
     pub journal: PathBuf,
     /// All outputs of the run.

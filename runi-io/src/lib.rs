@@ -20,7 +20,7 @@
 //! use runi_io::StorageError;
 //! use runi_io::connector::{Connector, Connectors};
 //! use runi_io::source::{OpenSource, ReadOptions, Source, SourceSpec};
-//! use runi_model::ir::{Format, Location};
+//! use runi_model::ir::{StorageFormat, DataLocation};
 //! use std::sync::Arc;
 //!
 //! #[derive(Debug)]
@@ -39,7 +39,7 @@
 //!     .with_source(Arc::new(Empty));
 //! let connectors = Connectors::default().with(empty);
 //!
-//! let connector = connectors.get(&Location::new("empty://orders", Format::Arrow))?;
+//! let connector = connectors.get(&DataLocation::new("empty://orders", StorageFormat::Arrow))?;
 //! assert!(connector.source().is_some() && connector.sink().is_none());
 //! # Ok::<(), StorageError>(())
 //! ```
@@ -69,4 +69,4 @@ pub mod source;
 pub mod temp;
 pub mod types;
 
-pub use error::{Blame, LATER, StaleSnapshot, StorageError, Unfinished, if_found};
+pub use error::{ErrorCategory, LATER, StaleSnapshot, StorageError, UnfinishedCommit, if_found};

@@ -1,6 +1,6 @@
 //! Resolves the paths of outputs: follows symbolic links, creates parent directories, and rejects relative paths that leave the workspace.
 
-use crate::connector::NOTES;
+use crate::connector::SINK_STATE_DIRECTORY;
 use crate::error::{StorageError, if_found};
 use runi_model::ir::scheme;
 use serde::{Deserialize, Serialize};
@@ -20,17 +20,17 @@ const MAX_LINKS: usize = 40;
 pub fn output_file(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
     let target = resolve(root, path)?;
     match std::fs::metadata(&target) {
-        Ok(found) if found.is_dir() => Err(refuse(
+        Ok(found) if found.is_dir() => Err(reject(
             &target,
             io::ErrorKind::IsADirectory,
             "a directory has this name",
         )),
-        Ok(found) if !found.is_file() => Err(refuse(
+        Ok(found) if !found.is_file() => Err(reject(
             &target,
             io::ErrorKind::InvalidInput,
             "it is not a regular file",
         )),
-        Ok(found) if found.permissions().readonly() => Err(refuse(
+        Ok(found) if found.permissions().readonly() => Err(reject(
             &target,
             io::ErrorKind::PermissionDenied,
             "the file is read-only",
@@ -45,7 +45,7 @@ pub fn output_file(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
 pub fn table_directory(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
     let target = resolve(root, path)?;
     if let Some(link) = linked_log(&target) {
-        return Err(refuse(
+        return Err(reject(
             &link,
             io::ErrorKind::PermissionDenied,
             "the log of a Delta table must not be a symbolic link",
@@ -55,7 +55,7 @@ pub fn table_directory(root: &Path, path: &str) -> Result<PathBuf, StorageError>
     match std::fs::create_dir(&target) {
         Ok(()) => Ok(target),
         Err(_) if target.is_dir() => Ok(target),
-        Err(_) if target.exists() => Err(refuse(
+        Err(_) if target.exists() => Err(reject(
             &target,
             io::ErrorKind::NotADirectory,
             "a file has this name",
@@ -66,7 +66,7 @@ pub fn table_directory(root: &Path, path: &str) -> Result<PathBuf, StorageError>
 
 /// The directory for the log or the positions of a table, if it is a symbolic link.
 pub(crate) fn linked_log(table: &Path) -> Option<PathBuf> {
-    ["_delta_log", NOTES]
+    ["_delta_log", SINK_STATE_DIRECTORY]
         .into_iter()
         .map(|name| table.join(name))
         .find(|path| path.is_symlink())
@@ -81,7 +81,7 @@ pub fn create_empty(root: &Path, directory: &str, name: &str) -> Result<(), Stor
     let outer = resolve(root, outer)?;
     let inner = outer.join(inner);
     if inner.is_symlink() {
-        return Err(refuse(
+        return Err(reject(
             &inner,
             io::ErrorKind::PermissionDenied,
             "it must not be a symbolic link",
@@ -109,7 +109,7 @@ fn resolve(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
         let name = match target.components().next_back() {
             Some(Component::Normal(name)) => name.to_owned(),
             _ => {
-                return Err(refuse(
+                return Err(reject(
                     &target,
                     io::ErrorKind::InvalidInput,
                     "the path has no file name",
@@ -127,7 +127,7 @@ fn resolve(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
                     && !is_openly_hidden(path)
                     && real.strip_prefix(&root).is_ok_and(is_hidden) =>
             {
-                return Err(refuse(
+                return Err(reject(
                     &target,
                     io::ErrorKind::PermissionDenied,
                     "a link must not lead to a hidden file of the workspace",
@@ -137,7 +137,7 @@ fn resolve(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
         }
     }
 
-    Err(refuse(
+    Err(reject(
         &target,
         io::ErrorKind::InvalidInput,
         "too many symbolic links",
@@ -170,7 +170,7 @@ fn parent(root: &Path, target: &Path, confined: bool) -> Result<PathBuf, Storage
 
     let inside = real.starts_with(root);
     if confined && !inside {
-        return Err(refuse(
+        return Err(reject(
             target,
             io::ErrorKind::PermissionDenied,
             "the path is outside of the workspace; use an absolute path",
@@ -186,7 +186,7 @@ fn parent(root: &Path, target: &Path, confined: bool) -> Result<PathBuf, Storage
         .components()
         .all(|part| matches!(part, Component::Normal(_)))
     {
-        return Err(refuse(
+        return Err(reject(
             target,
             io::ErrorKind::NotFound,
             "the parent directory does not exist",
@@ -205,7 +205,7 @@ fn parent(root: &Path, target: &Path, confined: bool) -> Result<PathBuf, Storage
     Ok(created)
 }
 
-fn refuse(path: &Path, kind: io::ErrorKind, why: &'static str) -> StorageError {
+fn reject(path: &Path, kind: io::ErrorKind, why: &'static str) -> StorageError {
     StorageError::io("write", path)(io::Error::new(kind, why))
 }
 
@@ -312,6 +312,6 @@ pub mod exact {
 }
 
 /// The address of a table, if it is not on the local disk.
-pub fn address(table: &Path) -> Option<&str> {
+pub fn remote_address(table: &Path) -> Option<&str> {
     table.to_str().filter(|text| scheme(text).is_some())
 }

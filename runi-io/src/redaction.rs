@@ -11,11 +11,11 @@ pub const HIDDEN: &str = "***";
 /// The labels of all sources of a pipeline.
 #[derive(Debug, Clone, Default)]
 pub struct SourcePrivacy {
-    sources: FxHashMap<String, Labels>,
+    sources: FxHashMap<String, SensitivityLabels>,
 }
 
 #[derive(Debug, Clone)]
-struct Labels {
+struct SensitivityLabels {
     /// The current and old names of sensitive columns.
     sensitive: FxHashSet<String>,
     /// The current and old names of all columns of the contract. Other columns have no label, so they may be sensitive.
@@ -56,7 +56,7 @@ impl SourcePrivacy {
                 .collect()
         });
         self.sources
-            .insert(source.to_owned(), Labels { sensitive, known });
+            .insert(source.to_owned(), SensitivityLabels { sensitive, known });
     }
 
     /// Whether the values of `column` are hidden: it is sensitive, the source is unknown, or the contract has sensitive fields but not this

@@ -17,17 +17,17 @@ const FILE: &str = "digests.json";
 const LOCK: &str = "lock";
 
 /// The digests of files by those of their paths, which can name a person.
-pub type Digests = BTreeMap<String, String>;
+pub type FileDigests = BTreeMap<String, String>;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Rewrites {
+pub struct InputRewrites {
     /// For a digest, the one that the input had before.
     pub earlier: BTreeMap<String, String>,
     /// What sources would have read before a change that has not ended.
-    pub pending: Vec<(DownstreamSource, Digests)>,
+    pub pending: Vec<(DownstreamSource, FileDigests)>,
 }
 
-impl Rewrites {
+impl InputRewrites {
     /// Waits while an output is changed.
     pub fn load(root: &Path) -> Result<Self, StorageError> {
         if !runi_state::readable_path(root, &format!("{REWRITES}/{LOCK}"))?.exists() {

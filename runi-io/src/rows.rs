@@ -27,7 +27,7 @@ pub struct RawCell {
 }
 
 /// Returns the cells of a record that [`RawRecords::pack`] has written.
-pub type Unpack = Arc<dyn Fn(&[u8]) -> Vec<RawCell> + Send + Sync>;
+pub type UnpackRecord = Arc<dyn Fn(&[u8]) -> Vec<RawCell> + Send + Sync>;
 
 /// The original records of a chunk. Only quarantined rows need their cells, so this may be slow.
 pub trait RawRecords: Send + Sync + fmt::Debug {
@@ -40,14 +40,14 @@ pub trait RawRecords: Send + Sync + fmt::Debug {
             .into()
     }
     /// The reverse of [`pack`](Self::pack). It must not keep the records in the memory.
-    fn unpack(&self) -> Unpack {
+    fn unpack(&self) -> UnpackRecord {
         Arc::new(|packed| serde_json::from_slice(packed).unwrap_or_default())
     }
     /// The number of the record in its file, from 1, not counting the header.
     fn number(&self, row: usize) -> u64;
     /// The line where the record starts, from 1. `None` for binary formats.
     fn line(&self, row: usize) -> Option<u64>;
-    /// The partition and the offset of the record, if it comes from a [`Log`](crate::source::Log).
+    /// The partition and the offset of the record, if it comes from a [`LogConnection`](crate::source::LogConnection).
     fn offset(&self, _row: usize) -> Option<(i32, u64)> {
         None
     }
@@ -67,7 +67,7 @@ pub trait RawRecords: Send + Sync + fmt::Debug {
 
 /// A part of one source file, decoded as one batch.
 #[derive(Debug)]
-pub struct Chunk {
+pub struct SourceChunk {
     /// The view name of the source.
     pub source: Arc<str>,
     /// Relative to the workspace if the file is inside it.
@@ -77,13 +77,13 @@ pub struct Chunk {
 
 /// Maps the rows of a batch to the records of a chunk.
 #[derive(Debug, Clone)]
-pub struct Origins {
-    pub chunk: Arc<Chunk>,
+pub struct RowOrigins {
+    pub chunk: Arc<SourceChunk>,
     /// Row `i` of the batch is record `index[i]` of the chunk. `None`: row `i` is record `i`.
     pub index: Option<UInt32Array>,
 }
 
-impl Origins {
+impl RowOrigins {
     /// The index of the record in the chunk for a row of the batch.
     #[must_use]
     pub fn record(&self, row: usize) -> usize {
@@ -107,19 +107,19 @@ impl Origins {
 }
 
 #[derive(Debug, Clone)]
-pub struct Rows {
+pub struct RowBatch {
     pub batch: RecordBatch,
     /// `None` after a set-level step.
-    pub origin: Option<Origins>,
+    pub origin: Option<RowOrigins>,
 }
 
-impl Rows {
+impl RowBatch {
     /// All rows of a chunk.
     #[must_use]
-    pub fn from_chunk(batch: RecordBatch, chunk: Chunk) -> Self {
+    pub fn from_chunk(batch: RecordBatch, chunk: SourceChunk) -> Self {
         Self {
             batch,
-            origin: Some(Origins {
+            origin: Some(RowOrigins {
                 chunk: Arc::new(chunk),
                 index: None,
             }),
@@ -167,7 +167,7 @@ impl Rows {
         }
         let mask = BooleanArray::new(keep.clone(), None);
         let batch = filter_record_batch(&self.batch, &mask)?;
-        let origin = self.origin.as_ref().map(|origin| Origins {
+        let origin = self.origin.as_ref().map(|origin| RowOrigins {
             chunk: Arc::clone(&origin.chunk),
             index: Some(
                 keep.set_indices()
@@ -200,7 +200,7 @@ pub struct CellFailures {
 
 /// A record that could not be split into cells or parsed as JSON. It is in no batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Malformed {
+pub struct MalformedRecord {
     pub file: Arc<str>,
     /// The number of the record in its file, from 1.
     pub number: u64,
@@ -212,7 +212,7 @@ pub struct Malformed {
     pub error: String,
 }
 
-impl Malformed {
+impl MalformedRecord {
     /// The error without parts of the text, and without their position.
     #[must_use]
     pub fn error_without_data(&self) -> &str {

@@ -6,9 +6,9 @@
 
 use crate::digests::digest;
 use crate::error::{StorageError, if_found};
-use crate::rewrites::Rewrites;
+use crate::rewrites::InputRewrites;
 use chrono::{DateTime, SecondsFormat, Utc};
-use runi_model::record::{AlertRecord, BatchRecord, FileRecord, RunRecord, Written};
+use runi_model::record::{AlertRecord, BatchRecord, FileRecord, RunRecord, WrittenOutput};
 use runi_state as state;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -49,13 +49,13 @@ pub struct LogContents {
 
 /// One line, `{"prev":"…","hash":"…","record":{…}}`. The hash covers the exact bytes of the record.
 #[derive(Debug)]
-struct Line<'a> {
+struct RunLogLine<'a> {
     prev: &'a str,
     hash: &'a str,
     record: &'a str,
 }
 
-impl<'a> Line<'a> {
+impl<'a> RunLogLine<'a> {
     fn parse(line: &'a str) -> Option<Self> {
         let rest = line.strip_prefix("{\"prev\":\"")?;
         let (prev, rest) = rest.split_once("\",\"hash\":\"")?;
@@ -135,7 +135,7 @@ impl RunLog {
             .and_then(last_hash)
             .unwrap_or_else(|| GENESIS.to_owned());
         let body = serde_json::to_string(entry)
-            .map_err(StorageError::engine("cannot write the run log"))?;
+            .map_err(StorageError::context("cannot write the run log"))?;
         let hash = chain_hash(&prev, &body);
         let line = format!("{{\"prev\":\"{prev}\",\"hash\":\"{hash}\",\"record\":{body}}}\n");
 
@@ -174,7 +174,7 @@ impl RunLog {
     pub fn read(&self) -> Result<LogContents, StorageError> {
         let mut contents = LogContents::default();
         for line in self.text()?.lines() {
-            let text = Line::parse(line).map_or("", |line| line.record);
+            let text = RunLogLine::parse(line).map_or("", |line| line.record);
             if let Ok(record) = serde_json::from_str::<RunRecord>(text) {
                 contents.records.push(record);
             } else if let Ok(AlertLine { run_id, alerts }) = serde_json::from_str(text) {
@@ -209,7 +209,7 @@ impl RunLog {
                     message: message.to_owned(),
                 })
             };
-            match Line::parse(line) {
+            match RunLogLine::parse(line) {
                 None => problem("is not a valid record"),
                 Some(line) => {
                     if line.prev != prev {
@@ -269,7 +269,7 @@ pub struct KnownOutputs {
 }
 
 impl LastOutputs {
-    /// For a run of a cluster, whose log has no other scenarios. Each text is a list of [`Written`] as JSON, and later ones count.
+    /// For a run of a cluster, whose log has no other scenarios. Each text is a list of [`WrittenOutput`] as JSON, and later ones count.
     ///
     /// The same bytes must keep their identity, or their rows would be added again. So the scenario remembers what the cluster forgets, and
     /// ignores the writer of bytes that it has read without one.
@@ -291,7 +291,7 @@ impl LastOutputs {
                 .rfind(|record| record.batch.is_some());
             let (inputs, rewrites) = (
                 last.map(|last| last.inputs).unwrap_or_default(),
-                Rewrites::load(root)?,
+                InputRewrites::load(root)?,
             );
             let was_read = |digest: &String| {
                 inputs
@@ -301,7 +301,7 @@ impl LastOutputs {
 
             for (output, digest, batch) in lists
                 .iter()
-                .filter_map(|list| serde_json::from_str::<Vec<Written>>(list).ok())
+                .filter_map(|list| serde_json::from_str::<Vec<WrittenOutput>>(list).ok())
                 .flatten()
             {
                 if !was_read(&digest)
@@ -337,7 +337,7 @@ impl LastOutputs {
             known.read += line.len() as u64 + 1;
             let record = std::str::from_utf8(line)
                 .ok()
-                .and_then(Line::parse)
+                .and_then(RunLogLine::parse)
                 .map(|line| serde_json::from_str(line.record));
             if let Some(Ok(Outputs {
                 outputs,
@@ -372,7 +372,7 @@ fn last_hash(text: &[u8]) -> Option<String> {
         .rposition(|byte| *byte == b'\n')
         .map_or(0, |at| at + 1);
     let line = std::str::from_utf8(text.get(start..)?).ok()?;
-    Some(Line::parse(line)?.hash.to_owned())
+    Some(RunLogLine::parse(line)?.hash.to_owned())
 }
 
 pub fn rfc3339(at: DateTime<Utc>) -> String {

@@ -16,10 +16,10 @@ use zeroize::Zeroizing;
 /// A file of blocks under AES-256-GCM. Blocks are added at the end, and can be read in any order, also while others are added.
 pub struct SealedFile {
     key: LessSafeKey,
-    stored: Mutex<Stored>,
+    stored: Mutex<SealedBlocks>,
 }
 
-struct Stored {
+struct SealedBlocks {
     file: File,
     /// Where each block ends, in bytes.
     ends: Vec<u64>,
@@ -33,7 +33,7 @@ impl SealedFile {
         let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &*key).map_err(no_key)?);
         Ok(Self {
             key,
-            stored: Mutex::new(Stored {
+            stored: Mutex::new(SealedBlocks {
                 file: tempfile::tempfile_in(directory)?,
                 ends: Vec::new(),
             }),

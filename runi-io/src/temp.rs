@@ -7,7 +7,7 @@
 //! in this list can be removed. Locks are more reliable than process IDs, which the system reuses. The lists also make it unnecessary to
 //! search the whole workspace.
 
-use crate::commit::lock::{is_claim, remove_dead};
+use crate::commit::lock::{is_lock_file, remove_dead};
 use crate::error::{StorageError, if_found};
 use runi_state as state;
 use std::ffi::OsStr;
@@ -305,7 +305,7 @@ fn remove_listed(root: &Path, below: &str, names: &[u8]) -> Result<usize, Storag
             Ok(found) if found.is_dir() => std::fs::remove_dir_all(&path)
                 .map(|()| 1)
                 .map_err(StorageError::io("remove", &path))?,
-            _ if is_claim(&path) => remove_dead(root, &path).map(|()| 0)?,
+            _ if is_lock_file(&path) => remove_dead(root, &path).map(|()| 0)?,
             _ => usize::from(remove(&path)?),
         };
         remove_if_empty(&path).map_err(StorageError::io("remove", &path))?;
@@ -313,13 +313,13 @@ fn remove_listed(root: &Path, below: &str, names: &[u8]) -> Result<usize, Storag
     Ok(removed)
 }
 
-/// Reads a path from a list or a claim.
+/// Reads a path from a list or a lock file.
 #[cfg(unix)]
 pub(crate) fn name_of(bytes: &[u8]) -> Option<&OsStr> {
     Some(std::os::unix::ffi::OsStrExt::from_bytes(bytes))
 }
 
-/// Reads a path from a list or a claim. Ignores paths that are not UTF-8, because they cannot be restored safely on this system.
+/// Reads a path from a list or a lock file. Ignores paths that are not UTF-8, because they cannot be restored safely on this system.
 #[cfg(not(unix))]
 pub(crate) fn name_of(bytes: &[u8]) -> Option<&OsStr> {
     std::str::from_utf8(bytes).ok().map(OsStr::new)
@@ -347,11 +347,11 @@ mod tests {
         for number in [37, 38, 95] {
             let dir = tempfile::tempdir().unwrap();
             let asked = Cell::new(0);
-            let refuse = |_: &File| {
+            let reject = |_: &File| {
                 asked.set(asked.get() + 1);
                 Err(TryLockError::Error(io::Error::from_raw_os_error(number)))
             };
-            let error = create_locked(dir.path(), refuse).unwrap_err();
+            let error = create_locked(dir.path(), reject).unwrap_err();
             assert!(
                 matches!(&error, StorageError::Io { action: "lock", source, .. } if source.raw_os_error() == Some(number)),
                 "{error}"

@@ -13,7 +13,7 @@
 use crate::check::ScenarioFacts;
 use runi_model::diagnostics::nearest;
 use runi_model::glob::{is_glob, matcher};
-use runi_model::graph::Graph;
+use runi_model::graph::ScenarioGraph;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +114,7 @@ pub fn select(
     scenarios: &[&ScenarioFacts],
     selectors: &[String],
 ) -> Result<Vec<usize>, SelectError> {
-    let graph = Graph::new(
+    let graph = ScenarioGraph::new(
         scenarios
             .iter()
             .map(|scenario| (scenario.inputs(), scenario.outputs())),
@@ -172,11 +172,11 @@ pub fn select(
 mod tests {
     use super::*;
     use crate::check::EndpointFacts;
-    use runi_model::diagnostic::At;
+    use runi_model::diagnostic::SpanTarget;
     use runi_model::ir::RecordFormat;
 
     fn endpoint(path: &str) -> EndpointFacts {
-        EndpointFacts::new(path.to_owned(), RecordFormat::Parquet, At::File)
+        EndpointFacts::new(path.to_owned(), RecordFormat::Parquet, SpanTarget::File)
     }
 
     fn scenario(slug: &str, inputs: &[&str], outputs: &[&str]) -> ScenarioFacts {

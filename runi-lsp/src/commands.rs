@@ -2,7 +2,7 @@
 
 use crate::project::EditorProject;
 use crate::server::{BUG, LanguageServer, RequestFailure, ServerEvent, parse};
-use crate::{Job, Outcome, Task};
+use crate::{EditorJob, EditorJobOutcome, EditorTask};
 use lsp_server::{ErrorCode, RequestId};
 use lsp_types::{CodeLens, CodeLensParams, Command, ExecuteCommandParams, MessageType, Url};
 use runi_lang::ide::{LensAction, RunLens};
@@ -113,10 +113,10 @@ impl LanguageServer {
                 let (root, files, _) = file(&uri)?;
                 (
                     format!("Rows of {step}"),
-                    Job {
+                    EditorJob {
                         root,
                         files,
-                        task: Task::Preview { step },
+                        task: EditorTask::Preview { step },
                     },
                 )
             }
@@ -129,10 +129,10 @@ impl LanguageServer {
                 let lines = (first as usize).saturating_add(1)..=(last as usize).saturating_add(1);
                 (
                     format!("Tests at {path}:{}", lines.start()),
-                    Job {
+                    EditorJob {
                         root,
                         files,
-                        task: Task::Test { path, lines },
+                        task: EditorTask::Test { path, lines },
                     },
                 )
             }
@@ -153,7 +153,7 @@ impl LanguageServer {
         let (run, events, own_id) = (Arc::clone(&self.host.run), self.events.clone(), id.clone());
         let work = move || {
             let outcome =
-                catch_unwind(AssertUnwindSafe(|| run(&job))).unwrap_or_else(|_| Outcome {
+                catch_unwind(AssertUnwindSafe(|| run(&job))).unwrap_or_else(|_| EditorJobOutcome {
                     text: BUG.to_owned(),
                     ok: false,
                 });
@@ -184,7 +184,11 @@ impl LanguageServer {
         }
     }
 
-    pub(crate) fn finish_command(&mut self, id: RequestId, Outcome { text, ok }: Outcome) {
+    pub(crate) fn finish_command(
+        &mut self,
+        id: RequestId,
+        EditorJobOutcome { text, ok }: EditorJobOutcome,
+    ) {
         self.running.threads -= 1;
         let Some(title) = self.running.titles.remove(&id) else {
             return;

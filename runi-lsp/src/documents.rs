@@ -9,7 +9,7 @@ use lsp_types::{
 };
 use runi_lang::ide::{FullCheck, FullCheckResult, WorkspaceAnalysis};
 use runi_lang::workspace::WorkingCopy;
-use runi_lang::workspace::files::Role;
+use runi_lang::workspace::files::FileRole;
 use runi_model::name::MANIFEST;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -28,15 +28,15 @@ fn workspace_of(uri: &Url) -> Option<(PathBuf, String)> {
         .ok()?
         .to_str()?
         .replace(std::path::MAIN_SEPARATOR, "/");
-    (path == MANIFEST || Role::of(&path).is_some()).then_some((root, path))
+    (path == MANIFEST || FileRole::of(&path).is_some()).then_some((root, path))
 }
 
 /// A name for a file without a workspace, whose extension says what it is. `None` if it is not a Runi file.
 fn lone_name(uri: &Url, language: &str) -> Option<&'static str> {
-    match (Role::of(uri.path()), language) {
-        (Some(Role::Feature), _) | (None, "runi-feature") => Some("file.dsl"),
-        (Some(Role::Contract), _) | (None, "runi-contract") => Some("file.contract"),
-        (Some(Role::Herd), _) => Some("file.herd"),
+    match (FileRole::of(uri.path()), language) {
+        (Some(FileRole::Feature), _) | (None, "runi-feature") => Some("file.dsl"),
+        (Some(FileRole::Contract), _) | (None, "runi-contract") => Some("file.contract"),
+        (Some(FileRole::Herd), _) => Some("file.herd"),
         (None, _) => (uri.path().rsplit('/').next() == Some(MANIFEST)).then_some(MANIFEST),
     }
 }

@@ -8,7 +8,7 @@ use lsp_types::{
     RenameParams, TextDocumentPositionParams, TextEdit, Url, WorkspaceEdit,
 };
 use runi_lang::ide::RenameError;
-use runi_model::diagnostic::{Applicability, Edit};
+use runi_model::diagnostic::{Applicability, FileEdit};
 use std::collections::HashMap;
 
 pub(crate) const FIX_ALL: &str = "source.fixAll.runi";
@@ -21,7 +21,7 @@ pub(crate) enum RenameRequestError {
     Rename(#[from] RenameError),
 }
 
-fn workspace_edit(project: &EditorProject, edits: &[Edit]) -> WorkspaceEdit {
+fn workspace_edit(project: &EditorProject, edits: &[FileEdit]) -> WorkspaceEdit {
     let mut changes: HashMap<Url, Vec<TextEdit>> = HashMap::new();
     for of_file in edits.chunk_by(|a, b| a.path == b.path) {
         let Some((uri, lines)) = of_file
@@ -97,7 +97,7 @@ impl LanguageServer {
 
         let mut actions = Vec::new();
         for found in project.analysis.diagnostics(&path) {
-            if !is_selected(lines.range(found.place.text_range().unwrap_or_default())) {
+            if !is_selected(lines.range(found.span.text_range().unwrap_or_default())) {
                 continue;
             }
             for (index, fix) in found

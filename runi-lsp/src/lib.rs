@@ -1,7 +1,7 @@
 //! The language server: translates between the [Language Server Protocol] and [`runi_lang::ide`].
 //!
 //! One thread handles all messages in order. Full checks, previews and tests run in the background
-//! and send their results to it. This crate never runs a pipeline itself: the [`Host`] does, and
+//! and send their results to it. This crate never runs a pipeline itself: the [`LspHost`] does, and
 //! only at the user's request.
 //!
 //! [Language Server Protocol]: https://microsoft.github.io/language-server-protocol/specifications/lsp/3.17/specification/
@@ -14,7 +14,7 @@
 //! use std::io;
 //! use std::process::ExitCode;
 //!
-//! fn run(host: runi_lsp::Host) -> io::Result<ExitCode> {
+//! fn run(host: runi_lsp::LspHost) -> io::Result<ExitCode> {
 //!     let was_shut_down = runi_lsp::serve(io::stdin(), io::stdout(), host)?;
 //!     Ok(if was_shut_down { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 //! }
@@ -44,7 +44,7 @@ mod transport;
 
 pub use server::serve;
 
-use runi_lang::ide::{Functions, Settings};
+use runi_lang::ide::{AnalysisSettings, SqlFunctionExamples};
 use runi_lang::workspace::FileTree;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -52,27 +52,27 @@ use std::sync::Arc;
 
 /// What the server needs from the program around it.
 #[derive(Clone)]
-pub struct Host {
-    pub settings: Settings,
-    pub functions: fn() -> Functions,
+pub struct LspHost {
+    pub settings: AnalysisSettings,
+    pub functions: fn() -> SqlFunctionExamples,
     /// The time in seconds since 1970.
     pub now: fn() -> i64,
     /// Runs a preview or tests, on a thread of its own.
-    pub run: Arc<dyn Fn(&Job) -> Outcome + Send + Sync>,
+    pub run: Arc<dyn Fn(&EditorJob) -> EditorJobOutcome + Send + Sync>,
     /// The size of the stack of each thread that checks or runs SQL, in bytes.
     pub stack_size: usize,
 }
 
 #[derive(Debug)]
-pub struct Job {
+pub struct EditorJob {
     pub root: PathBuf,
     /// The workspace with its unsaved texts.
     pub files: Arc<dyn FileTree>,
-    pub task: Task,
+    pub task: EditorTask,
 }
 
 #[derive(Debug)]
-pub enum Task {
+pub enum EditorTask {
     /// Shows the rows of `SCENARIO.STEP`.
     Preview { step: String },
     /// Runs the tests that begin in these lines of a feature file. The first line is 1.
@@ -83,7 +83,7 @@ pub enum Task {
 }
 
 #[derive(Debug)]
-pub struct Outcome {
+pub struct EditorJobOutcome {
     /// Plain text for the user.
     pub text: String,
     pub ok: bool,

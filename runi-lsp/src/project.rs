@@ -129,8 +129,8 @@ impl EditorProject {
         let related = found.labels.iter().filter_map(|label| {
             let location = self
                 .locations(&[(
-                    label.place.path.clone(),
-                    label.place.text_range().unwrap_or_default(),
+                    label.span.path.clone(),
+                    label.span.text_range().unwrap_or_default(),
                 )])
                 .pop()?;
             Some(DiagnosticRelatedInformation {
@@ -141,7 +141,7 @@ impl EditorProject {
         let page = runi_model::release::file_url(&format!("docs/errors/{}.md", found.code))
             .and_then(|url| Url::parse(&url).ok());
         lsp_types::Diagnostic {
-            range: lines.range(found.place.text_range().unwrap_or_default()),
+            range: lines.range(found.span.text_range().unwrap_or_default()),
             severity: Some(match found.severity {
                 Severity::Error => DiagnosticSeverity::ERROR,
                 Severity::Warning => DiagnosticSeverity::WARNING,

@@ -3,7 +3,7 @@
 use crate::commands::{self, RunningJobs};
 use crate::edits::RenameRequestError;
 use crate::project::EditorProject;
-use crate::{Host, Outcome, edits, transport};
+use crate::{EditorJobOutcome, LspHost, edits, transport};
 use lsp_server::{ErrorCode, Message, Notification, Request, RequestId, Response};
 use lsp_types::{MessageType, ShowMessageParams, Url};
 use runi_lang::ide::FullCheckResult;
@@ -26,7 +26,7 @@ pub(crate) enum ServerEvent {
     EndOfInput,
     /// The result of a project's whole check. `None` after a panic.
     Checked(Url, Option<Box<FullCheckResult>>),
-    Ran(RequestId, Outcome),
+    Ran(RequestId, EditorJobOutcome),
 }
 
 /// Why a request has no result.
@@ -53,7 +53,7 @@ enum LifecyclePhase {
 }
 
 pub(crate) struct LanguageServer {
-    pub(crate) host: Host,
+    pub(crate) host: LspHost,
     pub(crate) events: Sender<ServerEvent>,
     /// The threads of whole checks.
     pub(crate) pool: rayon::ThreadPool,
@@ -76,13 +76,13 @@ pub(crate) struct LanguageServer {
 pub fn serve(
     input: impl Read + Send + 'static,
     output: impl Write + Send,
-    host: Host,
+    host: LspHost,
 ) -> io::Result<bool> {
     thread_pool(&host)?.install(|| answer_messages(input, output, host))
 }
 
 /// Messages and whole checks each have their own threads. In a shared pool, a key would wait for a check, a preview or a test.
-fn thread_pool(host: &Host) -> io::Result<rayon::ThreadPool> {
+fn thread_pool(host: &LspHost) -> io::Result<rayon::ThreadPool> {
     rayon::ThreadPoolBuilder::new()
         .stack_size(host.stack_size)
         .build()
@@ -92,7 +92,7 @@ fn thread_pool(host: &Host) -> io::Result<rayon::ThreadPool> {
 fn answer_messages(
     input: impl Read + Send + 'static,
     mut output: impl Write,
-    host: Host,
+    host: LspHost,
 ) -> io::Result<bool> {
     let (events, receiver) = mpsc::channel();
     let sender = events.clone();

@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 /// Nodes are scenarios. An edge leads from the writer of a path to each of its readers.
 #[derive(Debug, Clone, Default)]
-pub struct Graph {
+pub struct ScenarioGraph {
     /// The writers from which each node reads, sorted.
     upstream: Vec<Vec<usize>>,
     /// The readers of each node's output, sorted.
@@ -19,7 +19,7 @@ pub struct Graph {
     edges: DiGraph<(), (), usize>,
 }
 
-impl Graph {
+impl ScenarioGraph {
     /// Each scenario is given as the paths that it reads, with their formats, and those that it writes. It can read files, directories and
     /// globs. Nodes are numbered by position.
     #[must_use]
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn scenarios_that_read_each_others_output_are_a_cycle() {
-        let graph = Graph::new([
+        let graph = ScenarioGraph::new([
             ([("y", JSON)], vec!["x"]),
             ([("x", JSON)], vec!["y"]),
             ([("x", JSON)], vec![]),
@@ -261,7 +261,7 @@ mod tests {
     #[test]
     fn a_scenario_that_reads_its_own_output_is_a_cycle() {
         assert_eq!(
-            Graph::new([([("out/*.json", JSON)], ["out/a.json"])]).cycles(),
+            ScenarioGraph::new([([("out/*.json", JSON)], ["out/a.json"])]).cycles(),
             [vec![0]]
         );
     }
@@ -277,7 +277,7 @@ mod tests {
             ("out", "out/a.csv", false),
             ("out", "outer/a.json", false),
         ] {
-            let graph = Graph::new([(vec![(read, JSON)], vec![]), (vec![], vec![written])]);
+            let graph = ScenarioGraph::new([(vec![(read, JSON)], vec![]), (vec![], vec![written])]);
             assert_eq!(graph.upstream(0) == [1], depends, "{read} {written}");
         }
     }

@@ -1,7 +1,7 @@
 //! Hours, days and months that a scenario processes one by one, in UTC.
 
 use crate::scalar::Date;
-use crate::sql::{Binding, Bindings};
+use crate::sql::{SqlBinding, SqlBindings};
 use crate::types::{DataType, TimeUnit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -110,14 +110,14 @@ impl Interval {
 
     /// The values of `$start` and `$end`. The end is the start of the next interval.
     #[must_use]
-    pub fn bindings(self) -> Bindings {
+    pub fn bindings(self) -> SqlBindings {
         let value = |interval: Self| {
             let rest = if self.unit == IntervalUnit::Hour {
                 ":00:00Z"
             } else {
                 ""
             };
-            Binding::Value {
+            SqlBinding::Value {
                 ty: Self::bound_type(self.unit),
                 text: Some(format!("{}{rest}", interval.path_text())),
             }

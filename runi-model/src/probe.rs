@@ -1,7 +1,7 @@
 //! Questions about how existing data fits a contract, and their answers.
 
 use crate::contract::Contract;
-use crate::ir::Location;
+use crate::ir::DataLocation;
 use crate::types::DataType;
 use serde::Serialize;
 use std::path::Path;
@@ -11,7 +11,7 @@ use std::path::Path;
 /// Columns have the names of the *old* contract, because these are the names in the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
-pub enum Question {
+pub enum ProbeQuery {
     /// How many rows are null in this column?
     Nulls { column: String },
     /// How many values cannot be converted to the new type?
@@ -42,14 +42,14 @@ pub struct RuleName {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Method {
+pub enum ProbeMethod {
     /// From the statistics of Parquet or Delta, without reading rows.
     Statistics,
     Scan,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Sample {
+pub struct ViolationSample {
     /// File and row, `trades.parquet:17`.
     pub position: String,
     /// The invalid value, or its mask.
@@ -58,10 +58,10 @@ pub struct Sample {
 
 /// The data to examine, and the contracts to compare.
 #[derive(Debug, Clone, Copy)]
-pub struct Probe<'a> {
+pub struct ProbeTarget<'a> {
     /// The name of the source or sink, for messages.
     pub name: &'a str,
-    pub location: &'a Location,
+    pub location: &'a DataLocation,
     pub contract: &'a Contract,
     /// The old contract. Without it, no row counts as already invalid.
     pub before: Option<&'a Contract>,
@@ -72,7 +72,7 @@ pub struct Probe<'a> {
 
 /// The answer to one question.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Answer {
+pub struct ProbeResult {
     /// The number of rows.
     pub rows: u64,
     /// Rows that break one of the rules and are valid under the old contract.
@@ -81,14 +81,14 @@ pub struct Answer {
     pub already_invalid: u64,
     /// Rows that break one of the rules with the policy `fail` in the new contract, whether they were valid or not.
     pub failing: u64,
-    pub method: Method,
+    pub method: ProbeMethod,
     /// The first few rows that break a rule.
-    pub samples: Vec<Sample>,
+    pub samples: Vec<ViolationSample>,
 }
 
 /// A difference between the columns of a source and its contract.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Difference {
+pub struct SchemaDifference {
     pub message: String,
     /// The field, if its column has another type; `None` for other differences.
     pub retyped: Option<String>,
@@ -116,13 +116,13 @@ pub trait DataProbe {
     /// When a file is missing or unreadable, or a rule does not compile.
     fn ask(
         &self,
-        probe: &Probe<'_>,
-        questions: &[Question],
-    ) -> Result<Vec<Option<Answer>>, ProbeError>;
+        probe: &ProbeTarget<'_>,
+        questions: &[ProbeQuery],
+    ) -> Result<Vec<Option<ProbeResult>>, ProbeError>;
 
     /// Compares the columns of a source with its contract, without reading rows.
     ///
     /// # Errors
     /// When a file is missing or has another format.
-    fn differences(&self, probe: &Probe<'_>) -> Result<Vec<Difference>, ProbeError>;
+    fn differences(&self, probe: &ProbeTarget<'_>) -> Result<Vec<SchemaDifference>, ProbeError>;
 }

@@ -76,7 +76,7 @@ pub struct BatchRecord {
 }
 
 /// The path and the digest of an output, and the batch of the run that has written it.
-pub type Written = (String, String, BatchRecord);
+pub type WrittenOutput = (String, String, BatchRecord);
 
 /// The result of running one scenario.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -290,7 +290,7 @@ pub struct VerdictRecord {
 
 /// What the receiver of an alert gets. It must not contain values of rows.
 #[derive(Debug, Clone, Serialize)]
-pub struct Alert<'a> {
+pub struct AlertPayload<'a> {
     pub run_id: &'a str,
     pub scenario: &'a str,
     pub environment: &'a str,

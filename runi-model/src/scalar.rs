@@ -8,32 +8,32 @@ use std::str::FromStr;
 /// A semantic version, `major.minor.patch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub struct Version {
+pub struct SemanticVersion {
     pub major: u32,
     pub minor: u32,
     pub patch: u32,
 }
 
-impl fmt::Display for Version {
+impl fmt::Display for SemanticVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}.{}", self.major, self.minor, self.patch)
     }
 }
 
-impl From<Version> for String {
-    fn from(version: Version) -> Self {
+impl From<SemanticVersion> for String {
+    fn from(version: SemanticVersion) -> Self {
         version.to_string()
     }
 }
 
-impl TryFrom<String> for Version {
+impl TryFrom<String> for SemanticVersion {
     type Error = &'static str;
     fn try_from(text: String) -> Result<Self, Self::Error> {
         text.parse()
     }
 }
 
-impl FromStr for Version {
+impl FromStr for SemanticVersion {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = "a version is three numbers, such as `1.2.0`";

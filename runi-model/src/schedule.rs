@@ -24,10 +24,10 @@ pub enum CronPatternError {
 /// `@schedule(…)`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    pub trigger: Trigger,
+    pub trigger: ScheduleTrigger,
     /// A time that was missed longer ago than this does not run any more.
     pub catch_up: Duration,
-    pub overlap: Overlap,
+    pub overlap: OverlapPolicy,
     /// How long after its time a run has to have succeeded.
     pub late: Duration,
 }
@@ -40,11 +40,11 @@ impl Schedule {
 
     /// A schedule with the default options.
     #[must_use]
-    pub fn new(trigger: Trigger) -> Self {
+    pub fn new(trigger: ScheduleTrigger) -> Self {
         Self {
             trigger,
             catch_up: Self::CATCH_UP,
-            overlap: Overlap::Wait,
+            overlap: OverlapPolicy::Wait,
             late: Self::LATE,
         }
     }
@@ -54,14 +54,16 @@ impl Schedule {
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.trigger {
-            Trigger::Cron { pattern, zone } if zone == Trigger::ZONE => write!(f, "\"{pattern}\"")?,
-            Trigger::Cron { pattern, zone } => write!(f, "\"{pattern}\", zone={zone}")?,
-            Trigger::Inputs => f.write_str("after=inputs")?,
+            ScheduleTrigger::Cron { pattern, zone } if zone == ScheduleTrigger::ZONE => {
+                write!(f, "\"{pattern}\"")?
+            }
+            ScheduleTrigger::Cron { pattern, zone } => write!(f, "\"{pattern}\", zone={zone}")?,
+            ScheduleTrigger::Inputs => f.write_str("after=inputs")?,
         }
         if self.catch_up != Self::CATCH_UP {
             write!(f, ", catch_up={}", self.catch_up)?;
         }
-        if self.overlap != Overlap::Wait {
+        if self.overlap != OverlapPolicy::Wait {
             write!(f, ", overlap={}", self.overlap.as_str())?;
         }
         if self.late != Self::LATE {
@@ -74,22 +76,22 @@ impl fmt::Display for Schedule {
 /// What makes a run due.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Trigger {
+pub enum ScheduleTrigger {
     /// The clock of a time zone shows a time that fits the pattern.
     Cron { pattern: String, zone: String },
     /// Another scenario has published what this one reads.
     Inputs,
 }
 
-impl Trigger {
+impl ScheduleTrigger {
     /// The default zone. That of the machine would make the same text mean different times.
     pub const ZONE: &str = "UTC";
 
     /// `None` without a pattern, or if this version of Runi cannot read it.
     #[must_use]
-    pub fn times(&self) -> Option<Times> {
+    pub fn times(&self) -> Option<CronTimes> {
         match self {
-            Self::Cron { pattern, zone } => Times::new(pattern, zone.parse().ok()?).ok(),
+            Self::Cron { pattern, zone } => CronTimes::new(pattern, zone.parse().ok()?).ok(),
             Self::Inputs => None,
         }
     }
@@ -98,7 +100,7 @@ impl Trigger {
 /// What happens to a time that is due while the run of an earlier one has not ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Overlap {
+pub enum OverlapPolicy {
     /// It runs afterwards, together with all others that are due by then.
     Wait,
     Skip,
@@ -106,7 +108,7 @@ pub enum Overlap {
     Cancel,
 }
 
-impl Overlap {
+impl OverlapPolicy {
     pub const ALL: [Self; 3] = [Self::Wait, Self::Skip, Self::Cancel];
 
     #[must_use]
@@ -124,12 +126,12 @@ impl Overlap {
 /// When summer time skips or repeats an hour, a pattern with fixed minutes and hours has each of its times once: at the end of the gap, or in
 /// the first pass. Other patterns follow the clock.
 #[derive(Debug, Clone)]
-pub struct Times {
+pub struct CronTimes {
     cron: croner::Cron,
     zone: Tz,
 }
 
-impl Times {
+impl CronTimes {
     /// # Errors
     /// What is wrong with the pattern, as a phrase.
     pub fn new(pattern: &str, zone: Tz) -> Result<Self, CronPatternError> {

@@ -4,7 +4,7 @@ use crate::PackageError;
 use crate::install::read_lock;
 use runi_lang::workspace::lock::LockedPackage;
 use runi_lang::workspace::manifest::PackageSource;
-use runi_lang::workspace::package::Package;
+use runi_lang::workspace::package::PackageContents;
 use runi_lang::workspace::{FileTree, MemoryTree};
 use runi_model::diagnostic::Diagnostic;
 use runi_sbom::{
@@ -35,7 +35,7 @@ pub struct Fetcher<'a> {
 /// A package that has not been written to the workspace yet.
 #[derive(Debug)]
 pub struct FetchedPackage {
-    pub(crate) package: Package,
+    pub(crate) package: PackageContents,
     /// The entry that installing it writes to `Runi.lock`.
     pub locked: LockedPackage,
     /// The entry that `Runi.lock` had when the package was fetched.
@@ -46,7 +46,7 @@ pub struct FetchedPackage {
 
 /// The contents of a source at one revision.
 struct SourceSnapshot {
-    package: Package,
+    package: PackageContents,
     revision: String,
     signed: bool,
     skipped: Vec<Diagnostic>,
@@ -151,7 +151,7 @@ impl Fetcher<'_> {
         }
 
         Ok(SourceSnapshot {
-            package: Package::of(&tree)?,
+            package: PackageContents::of(&tree)?,
             revision: commit.id.to_string(),
             signed: false,
             skipped: tree.problems(),
@@ -189,7 +189,7 @@ impl Fetcher<'_> {
         }
 
         Ok(SourceSnapshot {
-            package: Package::of(&MemoryTree::new(artifact.files()?))?,
+            package: PackageContents::of(&MemoryTree::new(artifact.files()?))?,
             revision: artifact.digest().to_string(),
             signed: self.trust.is_some(),
             skipped: Vec::new(),

@@ -1,11 +1,11 @@
 //! Vendors a fetched package into `packages/NAME` and pins it in `Runi.lock`.
 
 use crate::{FetchedPackage, PackageError, UpdateMode};
-use runi_lang::workspace::files::Scope;
-use runi_lang::workspace::lock::{self, Lock, LockedPackage};
+use runi_lang::workspace::files::WorkspaceScope;
+use runi_lang::workspace::lock::{self, LockedPackage, PackageLock};
 use runi_lang::workspace::manifest::{PACKAGES, PackageSource};
-use runi_lang::workspace::{FileTree, Manifest, WorkingCopy};
-use runi_model::scalar::Version;
+use runi_lang::workspace::{FileTree, WorkingCopy, WorkspaceManifest};
+use runi_model::scalar::SemanticVersion;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,10 @@ impl FetchedPackage {
     }
 
     /// The `Runi.toml` settings that would enable each bundled plugin that is not in use yet.
-    pub fn unused_plugins<'a>(&'a self, manifest: &'a Manifest) -> impl Iterator<Item = String> {
+    pub fn unused_plugins<'a>(
+        &'a self,
+        manifest: &'a WorkspaceManifest,
+    ) -> impl Iterator<Item = String> {
         let brought = self
             .package
             .manifest
@@ -152,18 +155,18 @@ fn directory(root: &Path, package: &str) -> Result<PathBuf, PackageError> {
 /// The contracts and features in the directory of a package.
 fn sources(root: &Path, package: &str) -> Result<BTreeMap<String, Vec<u8>>, PackageError> {
     let directory = directory(root, package)?;
-    let manifest = Manifest {
+    let manifest = WorkspaceManifest {
         contracts: vec![String::new()],
         features: vec![String::new()],
         herds: Vec::new(),
-        ..Manifest::default()
+        ..WorkspaceManifest::default()
     };
     let tree = WorkingCopy::new(&directory);
     if !directory.is_dir() {
         return Ok(BTreeMap::new());
     }
     let entries = tree
-        .list(&Scope::of(&manifest))
+        .list(&WorkspaceScope::of(&manifest))
         .map_err(PackageError::io("list", &directory))?;
     let read = |path: &str| {
         tree.read(path)
@@ -185,7 +188,7 @@ fn check_successor(
         package
             .version
             .as_ref()
-            .and_then(|text| text.parse::<Version>().ok())
+            .and_then(|text| text.parse::<SemanticVersion>().ok())
     };
 
     let why = if old.source != new.source {
@@ -213,14 +216,14 @@ fn check_successor(
     })
 }
 
-pub(crate) fn read_lock(root: &Path) -> Result<Lock, PackageError> {
+pub(crate) fn read_lock(root: &Path) -> Result<PackageLock, PackageError> {
     let path = root.join(lock::FILE);
     let text = if path.exists() {
         Some(std::fs::read_to_string(&path).map_err(PackageError::io("read", &path))?)
     } else {
         None
     };
-    Lock::read(text.as_deref()).map_err(PackageError::InvalidLock)
+    PackageLock::read(text.as_deref()).map_err(PackageError::InvalidLock)
 }
 
 fn write(path: &Path, text: &str) -> Result<(), PackageError> {

@@ -9,12 +9,12 @@
 //!   with [`ALLOW_PLUGINS`].
 //!
 //! ```
-//! use runi_model::ir::{Plugin, Program};
+//! use runi_model::ir::{Plugin, PluginProgram};
 //! use runi_plugin::{PluginFailure, PluginHost};
 //!
 //! let plugin = Plugin {
 //!     name: "geocode".to_owned(),
-//!     program: Program::Command(vec!["./geocode".to_owned()]),
+//!     program: PluginProgram::Command(vec!["./geocode".to_owned()]),
 //!     digest: String::new(),
 //!     hosts: Vec::new(),
 //!     limits: Default::default(),
@@ -42,7 +42,7 @@ mod usage;
 pub use error::{PluginError, PluginFailure};
 pub use process::ALLOW_PLUGINS;
 
-use runi_model::ir::{Plugin, Program};
+use runi_model::ir::{Plugin, PluginProgram};
 use runi_model::lock;
 use std::sync::{Arc, Mutex};
 
@@ -94,8 +94,8 @@ impl PluginHost {
     /// As [`PluginHost::call`].
     pub fn prepare(&self) -> Result<(), PluginError> {
         let prepared = match &self.plugin.program {
-            Program::Component(file) => component::compiled(&self.plugin, file).map(drop),
-            Program::Command(command) => self
+            PluginProgram::Component(file) => component::compiled(&self.plugin, file).map(drop),
+            PluginProgram::Command(command) => self
                 .process(command)
                 .map(|process| lock(&self.idle).push(process)),
         };
@@ -107,8 +107,8 @@ impl PluginHost {
     pub fn call(&self, call: PluginRequest<'_>) -> Result<Vec<u8>, PluginError> {
         let output = match &self.plugin.program {
             _ if call.input.len() as u64 > self.plugin.limits.memory => Err(PluginFailure::Memory),
-            Program::Component(file) => component::call(&self.plugin, file, call),
-            Program::Command(command) => self.process(command).and_then(|mut process| {
+            PluginProgram::Component(file) => component::call(&self.plugin, file, call),
+            PluginProgram::Command(command) => self.process(command).and_then(|mut process| {
                 let output = process.call(&self.plugin, call);
                 if matches!(output, Ok(_) | Err(PluginFailure::Rejected { .. })) {
                     lock(&self.idle).push(process);

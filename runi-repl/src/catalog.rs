@@ -2,10 +2,10 @@
 
 use crate::tokens::is_word;
 use runi_engine::run::RunOptions;
-use runi_lang::workspace::plugin::Installed;
+use runi_lang::workspace::plugin::InstalledPlugin;
 use runi_model::contract::{Contract, Field, Sensitivity};
 use runi_model::ir::{
-    ContractBinding, Node, NodeId, NodeKind, Pipeline, Route, SinkNode, SourceNode,
+    ContractBinding, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode, SourceNode,
 };
 use runi_model::schema::Column;
 use runi_model::types::DataType;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 pub(crate) const HIDDEN: &str = "hidden";
 
 #[derive(Debug)]
-pub struct Catalog {
+pub struct ReplCatalog {
     /// The scenarios, and then a pipeline that reads each output.
     pub(crate) pipelines: Vec<Pipeline>,
     pub(crate) tables: BTreeMap<String, CatalogTable>,
@@ -25,15 +25,15 @@ pub struct Catalog {
     /// Whether columns are hidden although their own contract has no label.
     pub(crate) has_borrowed_labels: bool,
     /// Lines can call their functions and steps.
-    pub(crate) plugins: Vec<Installed>,
+    pub(crate) plugins: Vec<InstalledPlugin>,
     pub(crate) options: RunOptions,
 }
 
 #[derive(Debug)]
 pub(crate) struct CatalogTable {
-    /// The position in [`Catalog::pipelines`].
+    /// The position in [`ReplCatalog::pipelines`].
     pub pipeline: usize,
-    pub node: Node,
+    pub node: PipelineNode,
     /// `source`, `step` or `output`.
     pub kind: &'static str,
     /// For an output, the position of its sink in the scenario.
@@ -41,7 +41,7 @@ pub(crate) struct CatalogTable {
 }
 
 /// The name of a node in its scenario. The compiler adds nodes such as `trades#window`, which replace their source.
-pub(crate) fn view(node: &Node) -> &str {
+pub(crate) fn view(node: &PipelineNode) -> &str {
     node.name.split('#').next().unwrap_or_default()
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn ancestors(pipeline: &Pipeline, id: NodeId) -> BTreeSet<usize> {
             .chain(node.contract.as_deref())
             .flat_map(|bound| &bound.contract.references)
         {
-            let is_referred = |other: &&Node| {
+            let is_referred = |other: &&PipelineNode| {
                 source_contract(other)
                     .is_some_and(|bound| bound.contract.name == reference.contract)
             };
@@ -85,7 +85,7 @@ pub(crate) fn ancestors(pipeline: &Pipeline, id: NodeId) -> BTreeSet<usize> {
     found
 }
 
-pub(crate) fn source_contract(node: &Node) -> Option<&ContractBinding> {
+pub(crate) fn source_contract(node: &PipelineNode) -> Option<&ContractBinding> {
     if let NodeKind::Source(source) = &node.kind {
         source.contract.as_deref()
     } else {
@@ -93,12 +93,12 @@ pub(crate) fn source_contract(node: &Node) -> Option<&ContractBinding> {
     }
 }
 
-impl Catalog {
+impl ReplCatalog {
     /// The tables of a workspace.
     #[must_use]
     pub fn of_workspace(
         pipelines: Vec<Pipeline>,
-        plugins: Vec<Installed>,
+        plugins: Vec<InstalledPlugin>,
         options: RunOptions,
     ) -> Self {
         let mut catalog = Self {
@@ -170,7 +170,7 @@ impl Catalog {
         let mut found: Vec<(String, String, CatalogTable)> = Vec::new();
         for (at, pipeline) in pipelines.iter().enumerate() {
             for node in &pipeline.nodes {
-                let is_named = |other: &&Node| view(other) == view(node);
+                let is_named = |other: &&PipelineNode| view(other) == view(node);
                 let Some(last) = pipeline
                     .nodes
                     .iter()
@@ -214,10 +214,10 @@ impl Catalog {
     /// Adds tables, each with its name and its scenario. If different ones have the same name, it gets their scenarios as a prefix. Returns the
     /// scenario and the final name of each.
     fn add(&mut self, found: Vec<(String, String, CatalogTable)>) -> Vec<(String, String)> {
-        let mut first: BTreeMap<&str, &Node> = BTreeMap::new();
+        let mut first: BTreeMap<&str, &PipelineNode> = BTreeMap::new();
         let mut ambiguous = BTreeSet::new();
         for (name, _, CatalogTable { node, .. }) in &found {
-            let is_same = |other: &Node| is_same_source(node, other);
+            let is_same = |other: &PipelineNode| is_same_source(node, other);
             if first
                 .insert(name, node)
                 .is_some_and(|other| !is_same(other))
@@ -265,7 +265,7 @@ fn is_hidden(name: &str, ty: &DataType, hidden: &BTreeSet<String>) -> bool {
         }
 }
 
-fn is_same_source(a: &Node, b: &Node) -> bool {
+fn is_same_source(a: &PipelineNode, b: &PipelineNode) -> bool {
     let stands_alone = source_contract(a).is_some_and(|bound| bound.contract.references.is_empty());
     stands_alone && a.kind == b.kind && a.sensitive == b.sensitive
 }
@@ -285,7 +285,7 @@ fn identifier(text: &str) -> String {
 /// A source that reads what a sink has written.
 ///
 /// Masked columns keep their labels, because the output may be older than its masks.
-fn output(pipeline: &Pipeline, sink: &SinkNode) -> Node {
+fn output(pipeline: &Pipeline, sink: &SinkNode) -> PipelineNode {
     let written = sink.contract.as_ref().map(|bound| &bound.contract);
     let mut contract = Contract {
         classification: written.and_then(|written| written.classification),
@@ -296,7 +296,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode) -> Node {
         ..Sensitivity::default()
     };
 
-    if sink.route == Route::Invalid {
+    if sink.route == RowRoute::Invalid {
         for field in runi_engine::quarantine::schema().fields() {
             let ty = match field.data_type() {
                 ty if ty.is_integer() => DataType::Int64,
@@ -356,7 +356,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode) -> Node {
         previous: false,
     };
 
-    Node {
+    PipelineNode {
         id: NodeId(0),
         name: identifier(&format!("out_{}", sink.name)),
         schema,
@@ -375,7 +375,7 @@ pub(crate) struct CatalogColumns {
 }
 
 impl CatalogColumns {
-    pub(crate) fn of(node: &Node) -> Self {
+    pub(crate) fn of(node: &PipelineNode) -> Self {
         Self {
             all: node.schema.columns.clone(),
             sensitive: node.sensitive.clone(),

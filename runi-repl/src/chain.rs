@@ -3,15 +3,15 @@
 //! For the compiler, each table of the catalog is a source whose contract has the same columns and hides the same ones. So the cost of a line does not
 //! depend on the size of the workspace.
 
-use crate::catalog::{Catalog, CatalogColumns, CatalogTable, HIDDEN, ancestors};
-use crate::error::Error;
+use crate::catalog::{CatalogColumns, CatalogTable, HIDDEN, ReplCatalog, ancestors};
+use crate::error::ReplError;
 use crate::select::{SelectBuilder, SelectOrder};
 use runi_lang::syntax::write;
-use runi_lang::workspace::plugin::Installed;
+use runi_lang::workspace::plugin::InstalledPlugin;
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::ir::{Node, NodeId, NodeKind, Origin, Pipeline, QueryNode};
-use runi_model::sql::{Bindings, SqlEngine, quote_name};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, SourceOrigin};
+use runi_model::sql::{SqlBindings, SqlEngine, quote_name};
 use runi_model::types::DataType;
 use runi_sql::DataFusionEngine;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +42,7 @@ impl ChainStep {
 
 #[derive(Debug, Clone)]
 pub(crate) struct StepChain {
-    pub catalog: Arc<Catalog>,
+    pub catalog: Arc<ReplCatalog>,
     pub steps: Vec<ChainStep>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct StepChain {
 #[derive(Debug)]
 pub(crate) struct ChainPlan {
     pub pipeline: Pipeline,
-    pub node: Node,
+    pub node: PipelineNode,
 }
 
 pub(crate) fn engine() -> Arc<dyn SqlEngine> {
@@ -103,7 +103,7 @@ impl StepChain {
         &mut self,
         select: &SelectBuilder,
         name: Option<&str>,
-    ) -> Result<SelectBuilder, Error> {
+    ) -> Result<SelectBuilder, ReplError> {
         if !select.is_changed && name.is_none() {
             return Ok(select.clone());
         }
@@ -129,7 +129,7 @@ impl StepChain {
         &mut self,
         select: &SelectBuilder,
         name: Option<&str>,
-    ) -> Result<ChainPlan, Error> {
+    ) -> Result<ChainPlan, ReplError> {
         let name = self.free_name(name);
         self.steps.push(ChainStep {
             name: name.clone(),
@@ -145,7 +145,7 @@ impl StepChain {
     }
 
     /// How the rows of a `select` are computed.
-    pub(crate) fn plan(&self, select: &SelectBuilder) -> Result<ChainPlan, Error> {
+    pub(crate) fn plan(&self, select: &SelectBuilder) -> Result<ChainPlan, ReplError> {
         match self.catalog.tables.get(&select.from) {
             _ if select.is_changed => self.clone().push(select, None),
             Some(entry) => {
@@ -180,7 +180,7 @@ impl StepChain {
     }
 
     /// The plan of a step, and what it really reads.
-    fn compile(&self, name: &str) -> Result<(ChainPlan, Vec<String>), Error> {
+    fn compile(&self, name: &str) -> Result<(ChainPlan, Vec<String>), ReplError> {
         let (tables, steps) = self.leading_to(name);
 
         let mut feature = "Feature: Session\n\nScenario: Session\n".to_owned();
@@ -209,13 +209,14 @@ impl StepChain {
         }
 
         feature.extend(steps.iter().map(|step| step.text()));
-        let contracts = write::file(&contracts).map_err(|error| Error::new(error.to_string()))?;
+        let contracts =
+            write::file(&contracts).map_err(|error| ReplError::new(error.to_string()))?;
         let manifest = format!(
             "[workspace]\nname = \"session\"\n{}",
             self.catalog
                 .plugins
                 .iter()
-                .map(Installed::settings)
+                .map(InstalledPlugin::settings)
                 .collect::<String>()
         );
         let texts = [
@@ -226,14 +227,14 @@ impl StepChain {
         let files = texts
             .into_iter()
             .map(|(path, text)| (path.to_owned(), text.as_bytes()));
-        let files = files.chain(self.catalog.plugins.iter().flat_map(Installed::files));
+        let files = files.chain(self.catalog.plugins.iter().flat_map(InstalledPlugin::files));
 
         let mut workspace = Workspace::with_tree(Arc::new(MemoryTree::new(files)), None)?;
         workspace.check(engine)?;
         if let Some(error) = workspace.found().find(|found| found.is_error()) {
-            return Err(Error::of_compiler(
+            return Err(ReplError::of_compiler(
                 error,
-                if error.place.path == FEATURE {
+                if error.span.path == FEATURE {
                     &feature
                 } else {
                     ""
@@ -241,7 +242,7 @@ impl StepChain {
             ));
         }
 
-        let only_sql = || Error::new("a line can contain SQL, but no tags");
+        let only_sql = || ReplError::new("a line can contain SQL, but no tags");
         if workspace
             .scenarios()
             .any(|(_, facts)| !facts.releases.is_empty())
@@ -264,7 +265,7 @@ impl StepChain {
             let id = match self.catalog.tables.get(&node.name) {
                 Some(entry) => graft.table(&self.catalog, entry),
                 None if matches!(node.kind, NodeKind::Source(_)) => {
-                    return Err(Error::new("this table has no rows").at(&node.name));
+                    return Err(ReplError::new("this table has no rows").at(&node.name));
                 }
                 None => graft.add(node, &ids),
             };
@@ -326,7 +327,7 @@ fn stand_in(name: &str, columns: &CatalogColumns) -> Contract {
 /// Collects nodes of several pipelines in one.
 #[derive(Debug, Default)]
 struct PipelineMerger {
-    nodes: Vec<Node>,
+    nodes: Vec<PipelineNode>,
     /// The new ids of the nodes of each pipeline of the catalog.
     ids: BTreeMap<usize, BTreeMap<NodeId, NodeId>>,
 }
@@ -335,8 +336,8 @@ struct PipelineMerger {
 pub(crate) fn pruned(
     pipeline: &Pipeline,
     id: NodeId,
-    catalog: &Catalog,
-) -> Result<ChainPlan, Error> {
+    catalog: &ReplCatalog,
+) -> Result<ChainPlan, ReplError> {
     let mut graft = PipelineMerger::default();
     let id = graft.with_ancestors(0, pipeline, id);
     graft.plan(id, catalog)
@@ -344,9 +345,9 @@ pub(crate) fn pruned(
 
 impl PipelineMerger {
     /// `ids` has the new ids of its inputs.
-    fn add(&mut self, node: &Node, ids: &BTreeMap<NodeId, NodeId>) -> NodeId {
+    fn add(&mut self, node: &PipelineNode, ids: &BTreeMap<NodeId, NodeId>) -> NodeId {
         let id = NodeId(u32::try_from(self.nodes.len()).unwrap_or(u32::MAX));
-        let mut node = Node { id, ..node.clone() };
+        let mut node = PipelineNode { id, ..node.clone() };
         let renumber = |id: &mut NodeId| *id = ids.get(id).copied().unwrap_or(*id);
         match &mut node.kind {
             NodeKind::Source(_) => {}
@@ -375,7 +376,7 @@ impl PipelineMerger {
         id
     }
 
-    fn table(&mut self, catalog: &Catalog, entry: &CatalogTable) -> NodeId {
+    fn table(&mut self, catalog: &ReplCatalog, entry: &CatalogTable) -> NodeId {
         let Some(pipeline) = catalog.pipelines.get(entry.pipeline) else {
             return entry.node.id;
         };
@@ -404,14 +405,14 @@ impl PipelineMerger {
         let query = QueryNode {
             sql: format!("select {} from input", items.join(", ")),
             uses: None,
-            bindings: Bindings::new(),
+            bindings: SqlBindings::new(),
             views: vec![("input".to_owned(), id)],
             then: Vec::new(),
             on_fail: OnFail::Fail,
             min_group: None,
         };
         self.add(
-            &Node {
+            &PipelineNode {
                 schema,
                 kind: NodeKind::Query(query),
                 contract: None,
@@ -421,12 +422,12 @@ impl PipelineMerger {
         )
     }
 
-    fn plan(self, id: NodeId, catalog: &Catalog) -> Result<ChainPlan, Error> {
+    fn plan(self, id: NodeId, catalog: &ReplCatalog) -> Result<ChainPlan, ReplError> {
         let node = self
             .nodes
             .get(id.index())
             .cloned()
-            .ok_or_else(|| Error::new("the table has no rows"))?;
+            .ok_or_else(|| ReplError::new("the table has no rows"))?;
         let environment = catalog
             .pipelines
             .first()
@@ -435,7 +436,7 @@ impl PipelineMerger {
         Ok(ChainPlan {
             pipeline: Pipeline {
                 nodes: self.nodes,
-                ..Pipeline::new("Session", Origin::default(), environment)
+                ..Pipeline::new("Session", SourceOrigin::default(), environment)
             },
             node,
         })

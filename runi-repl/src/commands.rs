@@ -1,12 +1,12 @@
 //! The lines that start with `:`.
 
 use crate::catalog::{CatalogColumns, view};
-use crate::error::Error;
-use crate::export::Host;
+use crate::error::ReplError;
+use crate::export::ExportHost;
 use crate::operations::{OPERATIONS, table};
 use crate::rows::{self, PreviewRows, RowRequest, StopCondition};
 use crate::select::SelectBuilder;
-use crate::session::{Note, Output, ReplReply, Session};
+use crate::session::{ReplOutput, ReplReply, ReplSession, ReplyNote};
 use runi_model::text::{number, plural};
 use runi_test::table::TestTable;
 use std::fmt::Write;
@@ -49,20 +49,20 @@ fn list<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = [String; 
         rows,
         ..TestTable::default()
     };
-    Output::Rows(PreviewRows {
+    ReplOutput::Rows(PreviewRows {
         table,
         ..PreviewRows::default()
     })
     .into()
 }
 
-fn count(argument: &str) -> Result<usize, Error> {
+fn count(argument: &str) -> Result<usize, ReplError> {
     let count = argument
         .parse()
         .ok()
         .filter(|count| (1..=MAX_ROWS).contains(count));
     count.ok_or_else(|| {
-        Error::new(format!(
+        ReplError::new(format!(
             "the command needs a number from 1 to {}",
             number(MAX_ROWS as u64)
         ))
@@ -70,21 +70,21 @@ fn count(argument: &str) -> Result<usize, Error> {
     })
 }
 
-impl Session {
+impl ReplSession {
     /// `line` is without its colon.
     pub(crate) fn command(
         &mut self,
         line: &str,
-        host: &dyn Host,
+        host: &dyn ExportHost,
         stop: StopCondition<'_>,
-    ) -> Result<ReplReply, Error> {
+    ) -> Result<ReplReply, ReplError> {
         let (name, argument) = line
             .split_once(char::is_whitespace)
             .map_or((line, ""), |(name, argument)| (name, argument.trim()));
 
         match name {
-            "help" => Ok(Output::Text(help()).into()),
-            "quit" | "q" => Ok(Output::Quit.into()),
+            "help" => Ok(ReplOutput::Text(help()).into()),
+            "quit" | "q" => Ok(ReplOutput::Quit.into()),
             "tables" => Ok(self.tables()),
             "columns" => {
                 let columns = match argument {
@@ -131,7 +131,7 @@ impl Session {
                     .iter()
                     .map(|step| step.text())
                     .collect();
-                Ok(Output::Text(if text.is_empty() {
+                Ok(ReplOutput::Text(if text.is_empty() {
                     SelectBuilder::of(&last).sql()
                 } else {
                     text
@@ -140,7 +140,7 @@ impl Session {
             }
             "step" => self.step(argument, stop),
             "export" => self.export(argument, host, stop),
-            _ => Err(Error::unknown(
+            _ => Err(ReplError::unknown(
                 "command",
                 name,
                 COMMANDS.iter().map(|(name, ..)| *name),
@@ -178,21 +178,21 @@ impl Session {
     }
 
     /// `position` counts from 1.
-    fn record(&self, position: usize, stop: StopCondition<'_>) -> Result<ReplReply, Error> {
+    fn record(&self, position: usize, stop: StopCondition<'_>) -> Result<ReplReply, ReplError> {
         let (select, _) = self.current()?;
         let (mut rows, _) = self.first(&self.chain.plan(select)?, select, position, stop)?;
         if rows.table.rows.len() < position {
-            return Err(Error::new(format!(
+            return Err(ReplError::new(format!(
                 "the table has only {}",
                 plural(rows.table.rows.len() as u64, "row")
             )));
         }
         rows.table.rows.drain(..position - 1);
-        Ok(Output::Record(rows).into())
+        Ok(ReplOutput::Record(rows).into())
     }
 
     /// Shows the next source or step of a scenario with its counts, so it reads all rows.
-    fn step(&mut self, argument: &str, stop: StopCondition<'_>) -> Result<ReplReply, Error> {
+    fn step(&mut self, argument: &str, stop: StopCondition<'_>) -> Result<ReplReply, ReplError> {
         let catalog = std::sync::Arc::clone(&self.chain.catalog);
         let slugs = || catalog.scenarios.keys().map(String::as_str);
         let (slug, at) = match (argument, self.stepping.take()) {
@@ -203,13 +203,13 @@ impl Session {
                     "write `:step {}`; `:tables` shows all scenarios",
                     slugs().next().unwrap_or("SCENARIO")
                 );
-                return Err(Error::new("`:step` needs a scenario to start with").help(help));
+                return Err(ReplError::new("`:step` needs a scenario to start with").help(help));
             }
             (name, _) => (runi_model::name::slug(name), 0),
         };
 
         let unknown =
-            || Error::unknown("scenario", &slug, slugs(), "`:tables` shows all scenarios");
+            || ReplError::unknown("scenario", &slug, slugs(), "`:tables` shows all scenarios");
         let names = catalog.scenarios.get(&slug).ok_or_else(unknown)?;
         let (name, entry) = names
             .get(at)
@@ -248,16 +248,18 @@ impl Session {
         }
 
         let mut reply = self.reply(found.rows, &record);
-        reply.notes.retain(|note| !matches!(note, Note::Warning(_)));
-        reply.notes.push(Note::Info(note));
+        reply
+            .notes
+            .retain(|note| !matches!(note, ReplyNote::Warning(_)));
+        reply.notes.push(ReplyNote::Info(note));
         match names.get(at + 1) {
             Some(next) => {
                 reply
                     .notes
-                    .push(Note::Help(format!("`:step` runs `{next}`")));
+                    .push(ReplyNote::Help(format!("`:step` runs `{next}`")));
                 self.stepping = Some((slug, at + 1));
             }
-            None => reply.notes.push(Note::Info(format!(
+            None => reply.notes.push(ReplyNote::Info(format!(
                 "`{slug}` has finished; nothing was written"
             ))),
         }

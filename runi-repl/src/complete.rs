@@ -5,26 +5,26 @@ use crate::commands::COMMANDS;
 use crate::operations::{OPERATIONS, table};
 use crate::paths::{self, PathScope};
 use crate::render::harmless;
-use crate::session::{Session, is_sql, named};
+use crate::session::{ReplSession, is_sql, named};
 use crate::tokens::{Token, find, is_word, lex};
 use runi_model::sql::readable_name;
 use runi_model::types::DataType;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Candidate {
+pub struct CompletionCandidate {
     pub text: String,
     /// The type of a column, or the kind of a table.
     pub detail: String,
 }
 
-fn candidate(text: impl Into<String>, detail: impl ToString) -> Candidate {
-    Candidate {
+fn candidate(text: impl Into<String>, detail: impl ToString) -> CompletionCandidate {
+    CompletionCandidate {
         text: text.into(),
         detail: harmless(&detail.to_string()),
     }
 }
 
-fn of_columns(columns: &CatalogColumns) -> Vec<Candidate> {
+fn of_columns(columns: &CatalogColumns) -> Vec<CompletionCandidate> {
     let detail = |name: &String, ty: &DataType| {
         if columns.sensitive.contains(name) {
             format!("{ty} ***")
@@ -44,10 +44,10 @@ fn of_columns(columns: &CatalogColumns) -> Vec<Candidate> {
         .collect()
 }
 
-impl Session {
+impl ReplSession {
     /// The words that can replace the text from the returned offset to `cursor`. It reads no rows.
     #[must_use]
-    pub fn complete(&self, line: &str, cursor: usize) -> (usize, Vec<Candidate>) {
+    pub fn complete(&self, line: &str, cursor: usize) -> (usize, Vec<CompletionCandidate>) {
         let typed = line.get(..cursor).unwrap_or(line);
         let is_command = typed.trim_start().starts_with(':');
         let before = typed.trim_end_matches(|c| is_word(c) || (is_command && c == '-'));
@@ -87,7 +87,7 @@ impl Session {
         (before.len(), found)
     }
 
-    fn table_names(&self) -> Vec<Candidate> {
+    fn table_names(&self) -> Vec<CompletionCandidate> {
         let tables = self
             .chain
             .catalog
@@ -100,7 +100,7 @@ impl Session {
     }
 
     /// `tokens` are those before the word, and `all` those of the whole line.
-    fn after(&self, tokens: &[Token<'_>], all: &[Token<'_>]) -> Option<Vec<Candidate>> {
+    fn after(&self, tokens: &[Token<'_>], all: &[Token<'_>]) -> Option<Vec<CompletionCandidate>> {
         let pipe = find(tokens, "|").last();
         let (earlier, part) = pipe.map_or((&[][..], tokens), |at| {
             (tokens.split_at(at).0, tokens.split_at(at + 1).1)

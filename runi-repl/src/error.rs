@@ -1,24 +1,24 @@
 //! Why a line has no result.
 
 use runi_engine::EngineError;
-use runi_io::Blame;
+use runi_io::ErrorCategory;
 use runi_lang::workspace::OpenError;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::nearest;
 
 /// It never contains the value of a cell.
 #[derive(Debug, Clone)]
-pub struct Error {
+pub struct ReplError {
     /// The code of the compiler or of the engine.
     pub code: Option<String>,
     pub message: String,
     pub help: Option<String>,
     /// The text that is wrong. The line may contain it.
     pub culprit: Option<String>,
-    pub blame: Blame,
+    pub category: ErrorCategory,
 }
 
-impl Error {
+impl ReplError {
     #[must_use]
     pub fn new(message: impl Into<String>) -> Self {
         Self {
@@ -26,7 +26,7 @@ impl Error {
             message: message.into(),
             help: None,
             culprit: None,
-            blame: Blame::Data,
+            category: ErrorCategory::Data,
         }
     }
 
@@ -63,7 +63,7 @@ impl Error {
     /// `text` is the content of the diagnostic's file.
     pub(crate) fn of_compiler(diagnostic: &Diagnostic, text: &str) -> Self {
         let culprit = diagnostic
-            .place
+            .span
             .text_range()
             .and_then(|range| text.get(usize::from(range.start())..usize::from(range.end())));
         Self {
@@ -79,29 +79,29 @@ impl Error {
 
     pub(crate) fn stopped() -> Self {
         Self {
-            blame: Blame::Interrupted,
+            category: ErrorCategory::Interrupted,
             ..Self::new("the query was stopped")
         }
     }
 }
 
-impl From<EngineError> for Error {
+impl From<EngineError> for ReplError {
     fn from(error: EngineError) -> Self {
         match error {
             EngineError::Interrupted => Self::stopped(),
             error => Self {
                 code: Some(error.code().to_owned()),
-                blame: error.blame(),
+                category: error.category(),
                 ..Self::new(error.to_string())
             },
         }
     }
 }
 
-impl From<OpenError> for Error {
+impl From<OpenError> for ReplError {
     fn from(error: OpenError) -> Self {
         Self {
-            blame: Blame::Environment,
+            category: ErrorCategory::Environment,
             ..Self::new(error.to_string())
         }
     }

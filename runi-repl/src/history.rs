@@ -9,11 +9,11 @@ use std::path::PathBuf;
 pub const LINES: usize = 1_000;
 
 #[derive(Debug)]
-pub struct History {
+pub struct LineHistory {
     path: PathBuf,
 }
 
-impl History {
+impl LineHistory {
     /// Opens the file, and returns its lines.
     ///
     /// # Errors

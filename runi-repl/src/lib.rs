@@ -1,7 +1,7 @@
 //! The shell behind `runi repl`, independent of any terminal.
 //!
-//! A [`Session`] evaluates SQL, data-frame operations and [jq]-style paths over the tables of a
-//! [`Catalog`]. Each line is lowered to scenario steps, so the compiler gives it types and privacy
+//! A [`ReplSession`] evaluates SQL, data-frame operations and [jq]-style paths over the tables of a
+//! [`ReplCatalog`]. Each line is lowered to scenario steps, so the compiler gives it types and privacy
 //! labels before the engine runs it, and a session can be exported as a scenario.
 //!
 //! [jq]: https://jqlang.org/manual/
@@ -9,11 +9,11 @@
 //! # Example
 //!
 //! ```
-//! use runi_repl::{Session, is_complete, render};
+//! use runi_repl::{ReplSession, is_complete, render};
 //! use std::sync::atomic::AtomicBool;
 //!
 //! /// The first rows of the line that the user is typing, as a table of at most 80 columns.
-//! fn live_preview(session: &Session, line: &str) -> Option<Vec<String>> {
+//! fn live_preview(session: &ReplSession, line: &str) -> Option<Vec<String>> {
 //!     let rows = session.preview(line, 5, &AtomicBool::new(false))?;
 //!     Some(render::table(&rows, Some(80)).0)
 //! }
@@ -48,10 +48,10 @@ mod select;
 mod session;
 mod tokens;
 
-pub use catalog::Catalog;
-pub use complete::Candidate;
-pub use error::Error;
-pub use export::Host;
+pub use catalog::ReplCatalog;
+pub use complete::CompletionCandidate;
+pub use error::ReplError;
+pub use export::ExportHost;
 pub use rows::PreviewRows;
-pub use session::{Note, Output, ReplReply, Session};
+pub use session::{ReplOutput, ReplReply, ReplSession, ReplyNote};
 pub use tokens::is_complete;

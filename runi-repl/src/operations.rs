@@ -1,7 +1,7 @@
 //! Lowers data-frame operations, such as `filter` and `group_by`, to SQL.
 
 use crate::chain::StepChain;
-use crate::error::Error;
+use crate::error::ReplError;
 use crate::paths::{self, PathScope};
 use crate::select::{ResultColumn, SelectBuilder, SelectOrder};
 use crate::tokens::{Kind, Token, find, split};
@@ -31,7 +31,7 @@ pub(crate) fn table(
     chain: &StepChain,
     names: &BTreeMap<String, SelectBuilder>,
     name: &str,
-) -> Result<SelectBuilder, Error> {
+) -> Result<SelectBuilder, ReplError> {
     let known = names
         .keys()
         .chain(chain.catalog.tables.keys())
@@ -45,7 +45,7 @@ pub(crate) fn table(
     });
 
     found.ok_or_else(|| {
-        Error::unknown(
+        ReplError::unknown(
             "table",
             name,
             known,
@@ -70,10 +70,10 @@ pub(crate) fn plain_keys(tokens: &[Token<'_>]) -> Option<Vec<String>> {
 }
 
 /// The items of a list. Each is `name = expression`, `expression as name`, or an expression that gets its name from its words.
-fn items(scope: &PathScope, tokens: &[Token<'_>]) -> Result<Vec<ResultColumn>, Error> {
+fn items(scope: &PathScope, tokens: &[Token<'_>]) -> Result<Vec<ResultColumn>, ReplError> {
     let item = |tokens: &[Token<'_>]| {
         let (name, value) = match tokens {
-            [] => return Err(Error::new("the list has an empty item").at(",")),
+            [] => return Err(ReplError::new("the list has an empty item").at(",")),
             [name, equals, value @ ..]
                 if equals.is("=") && name.name().is_some() && !value.is_empty() =>
             {
@@ -121,14 +121,14 @@ fn items(scope: &PathScope, tokens: &[Token<'_>]) -> Result<Vec<ResultColumn>, E
     split(tokens, ",").into_iter().map(item).collect()
 }
 
-fn known_column(scope: &PathScope, item: &ResultColumn) -> Result<String, Error> {
+fn known_column(scope: &PathScope, item: &ResultColumn) -> Result<String, ReplError> {
     let found = scope
         .columns
         .names()
         .find(|name| readable_name(name) == item.sql)
         .map(str::to_owned);
     found.ok_or_else(|| {
-        Error::unknown(
+        ReplError::unknown(
             "column",
             &item.sql,
             scope.columns.names(),
@@ -144,10 +144,10 @@ impl StepChain {
         mut select: SelectBuilder,
         tokens: &[Token<'_>],
         names: &BTreeMap<String, SelectBuilder>,
-    ) -> Result<SelectBuilder, Error> {
+    ) -> Result<SelectBuilder, ReplError> {
         let keys = select.keys.take();
         let Some((first, rest)) = tokens.split_first() else {
-            return Err(Error::new("an operation is missing after `|`")
+            return Err(ReplError::new("an operation is missing after `|`")
                 .help("`:help` lists the operations"));
         };
 
@@ -172,7 +172,7 @@ impl StepChain {
         }
 
         let Some((operation, example)) = OPERATIONS.iter().find(|(name, _)| first.is(name)) else {
-            return Err(Error::unknown(
+            return Err(ReplError::unknown(
                 "operation",
                 first.text,
                 OPERATIONS.iter().map(|(name, _)| *name),
@@ -180,7 +180,7 @@ impl StepChain {
             ));
         };
         let wrong = || {
-            Error::new(format!("`{operation}` needs other arguments"))
+            ReplError::new(format!("`{operation}` needs other arguments"))
                 .at(first.text)
                 .help(format!("an example is `{example}`"))
         };
@@ -227,7 +227,7 @@ impl StepChain {
         &mut self,
         mut select: SelectBuilder,
         items: &[ResultColumn],
-    ) -> Result<SelectBuilder, Error> {
+    ) -> Result<SelectBuilder, ReplError> {
         // `order by` would read the new column with the name of its key.
         if matches!(&select.order, SelectOrder::By(_, keys) if items.iter().any(|item| !item.is_column() && keys.contains(&item.name)))
         {
@@ -249,7 +249,7 @@ impl StepChain {
         select: SelectBuilder,
         condition: &[Token<'_>],
         is_jq: bool,
-    ) -> Result<SelectBuilder, Error> {
+    ) -> Result<SelectBuilder, ReplError> {
         let (mut select, scope) = self.open(select)?;
         select.filters.push(scope.expression(condition, is_jq)?);
         Ok(SelectBuilder {
@@ -264,7 +264,7 @@ impl StepChain {
         select: SelectBuilder,
         operation: &str,
         tokens: &[Token<'_>],
-    ) -> Result<SelectBuilder, Error> {
+    ) -> Result<SelectBuilder, ReplError> {
         let (select, scope) = self.open(select)?;
         let given = items(&scope, tokens)?;
         let mut all: Vec<ResultColumn> = scope.columns.names().map(ResultColumn::column).collect();
@@ -336,7 +336,7 @@ impl StepChain {
                     .collect::<Result<Vec<_>, _>>()?;
                 all.retain(|item| !dropped.contains(&item.name));
                 if all.is_empty() {
-                    return Err(Error::new("`drop` must leave a column").at("drop"));
+                    return Err(ReplError::new("`drop` must leave a column").at("drop"));
                 }
             }
             "rename" => {
@@ -359,7 +359,7 @@ impl StepChain {
         select: SelectBuilder,
         keys: Option<String>,
         tokens: Option<&[Token<'_>]>,
-    ) -> Result<SelectBuilder, Error> {
+    ) -> Result<SelectBuilder, ReplError> {
         let select = match keys {
             Some(_) => select,
             None => SelectBuilder {
@@ -398,7 +398,7 @@ impl StepChain {
         &mut self,
         select: SelectBuilder,
         tokens: &[Token<'_>],
-    ) -> Result<SelectBuilder, Error> {
+    ) -> Result<SelectBuilder, ReplError> {
         let plain = plain_keys(tokens);
         let can_share = plain.is_some() && select.typed.is_none() && select.limit.is_none();
         let select = if can_share {
@@ -420,7 +420,7 @@ impl StepChain {
         let keys = split(tokens, ",")
             .into_iter()
             .map(key)
-            .collect::<Result<Vec<_>, Error>>()?
+            .collect::<Result<Vec<_>, ReplError>>()?
             .join(", ");
 
         let read = || {
@@ -445,7 +445,7 @@ impl StepChain {
         select: SelectBuilder,
         tokens: &[Token<'_>],
         names: &BTreeMap<String, SelectBuilder>,
-    ) -> Result<Option<SelectBuilder>, Error> {
+    ) -> Result<Option<SelectBuilder>, ReplError> {
         let Some((head, [_, condition @ ..])) =
             find(tokens, "on").next().map(|on| tokens.split_at(on))
         else {
@@ -468,8 +468,10 @@ impl StepChain {
         let other = table(self, names, &name)?.from;
         let left = self.close(&select, None)?;
         if left.alias == alias {
-            return Err(Error::new(format!("both sides of the join are `{alias}`"))
-                .help(format!("write `join {name} as other on …`")));
+            return Err(
+                ReplError::new(format!("both sides of the join are `{alias}`"))
+                    .help(format!("write `join {name} as other on …`")),
+            );
         }
 
         let (scope, right) = (
@@ -540,10 +542,10 @@ impl StepChain {
     }
 }
 
-fn take(select: SelectBuilder, count: usize) -> Result<SelectBuilder, Error> {
+fn take(select: SelectBuilder, count: usize) -> Result<SelectBuilder, ReplError> {
     if select.order == SelectOrder::Lost && select.typed.is_none() {
         let help = "write `take` directly after `sort`, or sort again";
-        return Err(Error::new(
+        return Err(ReplError::new(
             "the rows have lost their order, so `take` could choose any of them",
         )
         .at("take")

@@ -2,7 +2,7 @@
 
 use crate::catalog::CatalogColumns;
 use crate::chain::StepChain;
-use crate::error::Error;
+use crate::error::ReplError;
 use crate::select::{ResultColumn, SelectBuilder, SelectOrder};
 use crate::tokens::{Kind, Token, is_word, join, split};
 use runi_model::sql::{literal, readable_name};
@@ -104,7 +104,7 @@ impl PathValue {
         }
     }
 
-    fn enter(&self, part: &PathSegment) -> Result<Self, Error> {
+    fn enter(&self, part: &PathSegment) -> Result<Self, ReplError> {
         let (sql, name, ty) = (&self.item.sql, &self.item.name, &self.ty);
         let in_json = |path: String, name: &str| Self {
             text: format!("({sql} ->> {path})"),
@@ -114,7 +114,7 @@ impl PathValue {
         Ok(match (ty, part) {
             (DataType::Struct(fields), PathSegment::Key(key)) => {
                 let unknown = || {
-                    Error::unknown(
+                    ReplError::unknown(
                         "key",
                         key,
                         fields.iter().map(|(name, _)| name.as_str()),
@@ -146,19 +146,19 @@ impl PathValue {
             (DataType::Json, PathSegment::Index(index)) => in_json(format!("'$[{index}]'"), name),
             (_, PathSegment::Each) => {
                 let help = "make it an operation of its own, as in `.items[] | select(.price > 5)`";
-                return Err(Error::new(
+                return Err(ReplError::new(
                     "`[]` makes several rows, so it cannot be part of an expression",
                 )
                 .at("[]")
                 .help(help));
             }
             (DataType::List(_), PathSegment::Key(key)) => {
-                return Err(Error::new(format!("`{name}` is a list"))
+                return Err(ReplError::new(format!("`{name}` is a list"))
                     .at(key)
                     .help(format!("write `[].{key}` or `[0].{key}`")));
             }
             _ => {
-                return Err(Error::new(format!(
+                return Err(ReplError::new(format!(
                     "`{name}` has the type `{ty}`, so the path cannot go on"
                 ))
                 .at(name));
@@ -168,7 +168,7 @@ impl PathValue {
 }
 
 impl PathScope {
-    pub(crate) fn resolve(&self, parts: &[PathSegment]) -> Result<PathValue, Error> {
+    pub(crate) fn resolve(&self, parts: &[PathSegment]) -> Result<PathValue, ReplError> {
         let is_nested = |ty: &DataType| {
             matches!(
                 ty,
@@ -185,15 +185,15 @@ impl PathScope {
             (Some(column), _) => (column, parts),
             (None, [PathSegment::Key(key), rest @ ..]) => (
                 self.columns.get(key).ok_or_else(|| {
-                    Error::unknown("column", key, self.columns.names(), "`:columns` lists them")
+                    ReplError::unknown("column", key, self.columns.names(), "`:columns` lists them")
                 })?,
                 rest,
             ),
             (None, _) => {
-                return Err(
-                    Error::new("a path starts at a row, so it needs the name of a column")
-                        .help("write `.NAME`"),
-                );
+                return Err(ReplError::new(
+                    "a path starts at a row, so it needs the name of a column",
+                )
+                .help("write `.NAME`"));
             }
         };
 
@@ -204,7 +204,11 @@ impl PathScope {
     }
 
     /// An expression as SQL. In the dialect of jq, texts have double quotes.
-    pub(crate) fn expression(&self, tokens: &[Token<'_>], is_jq: bool) -> Result<String, Error> {
+    pub(crate) fn expression(
+        &self,
+        tokens: &[Token<'_>],
+        is_jq: bool,
+    ) -> Result<String, ReplError> {
         join(tokens, |at| {
             if let Some((parts, length)) = parse(tokens, at) {
                 let value = self.resolve(&parts)?;
@@ -267,7 +271,7 @@ impl StepChain {
     pub(crate) fn open(
         &mut self,
         select: SelectBuilder,
-    ) -> Result<(SelectBuilder, PathScope), Error> {
+    ) -> Result<(SelectBuilder, PathScope), ReplError> {
         let select = if select.is_open() {
             select
         } else {
@@ -285,7 +289,7 @@ impl StepChain {
         &mut self,
         mut select: SelectBuilder,
         mut parts: &[PathSegment],
-    ) -> Result<SelectBuilder, Error> {
+    ) -> Result<SelectBuilder, ReplError> {
         while !parts.is_empty() {
             let each = parts.iter().position(|part| *part == PathSegment::Each);
             let (before, after) = parts.split_at(each.unwrap_or(parts.len()));
@@ -303,7 +307,7 @@ impl StepChain {
                     (format!("unnest(json_array_elements({sql}))"), &value.ty)
                 }
                 (ty, Some(_)) => {
-                    return Err(Error::new(format!(
+                    return Err(ReplError::new(format!(
                         "`{name}` has the type `{ty}`, so it has no items"
                     ))
                     .at("[]"));
@@ -332,14 +336,18 @@ impl StepChain {
         Ok(select)
     }
 
-    fn spread(&mut self, select: SelectBuilder, value: &PathValue) -> Result<SelectBuilder, Error> {
+    fn spread(
+        &mut self,
+        select: SelectBuilder,
+        value: &PathValue,
+    ) -> Result<SelectBuilder, ReplError> {
         let DataType::Struct(fields) = &value.ty else {
             return Ok(SelectBuilder {
                 is_value: true,
                 ..self.project(select, std::slice::from_ref(&value.item))?
             });
         };
-        let items: Result<Vec<ResultColumn>, Error> = fields
+        let items: Result<Vec<ResultColumn>, ReplError> = fields
             .iter()
             .map(|(name, _)| Ok(value.enter(&PathSegment::Key(name.clone()))?.item))
             .collect();
@@ -351,7 +359,7 @@ impl StepChain {
         &mut self,
         select: SelectBuilder,
         tokens: &[Token<'_>],
-    ) -> Result<SelectBuilder, Error> {
+    ) -> Result<SelectBuilder, ReplError> {
         let (select, scope) = self.open(select)?;
         let item = |entry: &[Token<'_>]| match (entry.first().and_then(Token::name), entry) {
             (Some(name), [_]) => Ok(scope.resolve(&[PathSegment::Key(name)])?.item),
@@ -361,11 +369,11 @@ impl StepChain {
                     name,
                 })
             }
-            _ => Err(Error::new("each entry of an object needs a key")
+            _ => Err(ReplError::new("each entry of an object needs a key")
                 .at("{")
                 .help("write `{id, sku: .item.sku}`")),
         };
-        let items: Result<Vec<ResultColumn>, Error> =
+        let items: Result<Vec<ResultColumn>, ReplError> =
             split(tokens, ",").into_iter().map(item).collect();
         self.project(select, &items?)
     }
@@ -375,11 +383,11 @@ impl StepChain {
         &mut self,
         select: SelectBuilder,
         name: &str,
-    ) -> Result<SelectBuilder, Error> {
+    ) -> Result<SelectBuilder, ReplError> {
         let (select, scope) = self.open(select)?;
         let help = "`:columns` lists the columns of a table, and `count` counts its rows";
         let value = scope.resolve(&[]).map_err(|_| {
-            Error::new(format!("`{name}` needs a path before it"))
+            ReplError::new(format!("`{name}` needs a path before it"))
                 .at(name)
                 .help(help)
         })?;

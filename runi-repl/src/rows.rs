@@ -1,15 +1,18 @@
 //! Runs a plan, and stops it as soon as there are enough rows. The rows never reach a disk.
 
 use crate::chain::ChainPlan;
-use crate::error::Error;
+use crate::error::ReplError;
 use arrow::array::RecordBatch;
 use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, run};
 use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee};
 use runi_io::sink::TransactionalSink;
-use runi_io::sink::{Batch, Ending, Published, Sink, SinkSpec, Staged, StagedOutput};
-use runi_model::ir::{Format, Location};
+use runi_io::sink::{
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, SinkSpec, SinkWriter,
+    StagedOutput,
+};
+use runi_model::ir::{DataLocation, StorageFormat};
 use runi_model::record::RunRecord;
 use runi_model::schema::Column;
 use runi_model::types::DataType;
@@ -67,14 +70,14 @@ pub(crate) fn find(
     wanted: RowRequest,
     options: &RunOptions,
     stop: StopCondition<'_>,
-) -> Result<(FetchedRows, RunRecord), Error> {
+) -> Result<(FetchedRows, RunRecord), ReplError> {
     // One more row tells whether the table goes on.
     let limit = if let RowRequest::First { limit, .. } = wanted {
         limit + 1
     } else {
         usize::MAX >> 1
     };
-    let location = Location::new(format!("{SCHEME}://rows"), Format::Arrow);
+    let location = DataLocation::new(format!("{SCHEME}://rows"), StorageFormat::Arrow);
     let pipeline = view::masked(
         &plan.pipeline,
         plan.pipeline.nodes.clone(),
@@ -98,7 +101,7 @@ pub(crate) fn find(
         workers: Some(1),
         recorded: false,
         progress: Arc::default(),
-        claims: Default::default(),
+        output_locks: Default::default(),
         ..options.clone()
     };
 
@@ -114,7 +117,7 @@ pub(crate) fn find(
         match receiver.recv_timeout(Duration::from_millis(10)) {
             Ok(outcome) => break outcome,
             Err(RecvTimeoutError::Disconnected) => {
-                return Err(Error::new("the query has ended without a result"));
+                return Err(ReplError::new("the query has ended without a result"));
             }
             Err(RecvTimeoutError::Timeout)
                 if stop.flag.load(Relaxed)
@@ -123,7 +126,7 @@ pub(crate) fn find(
                 collector.interrupt.store(true, Relaxed);
                 // A join can take seconds to notice this. It ends by itself.
                 if stop.deadline.is_none() {
-                    return Err(Error::stopped());
+                    return Err(ReplError::stopped());
                 }
             }
             Err(RecvTimeoutError::Timeout) => {}
@@ -160,19 +163,22 @@ impl RowCollector {
 impl TransactionalSink for RowCollector {
     type Prepared = ();
 
-    fn begin(&self, _: &SinkSpec<'_>) -> Result<Box<dyn Sink<()>>, StorageError> {
+    fn begin(&self, _: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<()>>, StorageError> {
         Ok(Box::new(self.clone()))
     }
 
-    fn commit(&self, prepared: Vec<()>) -> Vec<Result<Ending, StorageError>> {
-        prepared.iter().map(|()| Ok(Ending::Published)).collect()
+    fn commit(&self, prepared: Vec<()>) -> Vec<Result<CommitOutcome, StorageError>> {
+        prepared
+            .iter()
+            .map(|()| Ok(CommitOutcome::Published))
+            .collect()
     }
 }
 
-impl Sink<()> for RowCollector {
+impl SinkWriter<()> for RowCollector {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         let table = TestTable::from_batches(&batch.schema(), std::slice::from_ref(batch)).map_err(
-            |error| StorageError::Engine {
+            |error| StorageError::Other {
                 context: "cannot show the rows".to_owned(),
                 message: error.to_string(),
             },
@@ -206,14 +212,14 @@ impl Sink<()> for RowCollector {
         Ok(())
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged<()>, StorageError> {
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<()>, StorageError> {
         Ok(self)
     }
 }
 
 impl StagedOutput<()> for RowCollector {
-    fn published(&self) -> Published {
-        Published {
+    fn published(&self) -> CommittedOutput {
+        CommittedOutput {
             path: PathBuf::from(SCHEME),
             bytes: 0,
             digest: String::new(),
@@ -222,7 +228,7 @@ impl StagedOutput<()> for RowCollector {
     }
 
     /// Only a run without errors gets here. Nothing has to be published, so it ends before it writes a journal.
-    fn prepare(&mut self, _: &Batch) -> Result<(), StorageError> {
+    fn prepare(&mut self, _: &BatchIdentity) -> Result<(), StorageError> {
         self.found().is_done = true;
         Err(StorageError::Interrupted)
     }

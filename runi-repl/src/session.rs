@@ -1,14 +1,14 @@
 //! The state of a shell: its named results and its current table. A line with an error changes nothing.
 
-use crate::catalog::{Catalog, CatalogColumns};
+use crate::catalog::{CatalogColumns, ReplCatalog};
 use crate::chain::{ChainPlan, StepChain};
-use crate::error::Error;
-use crate::export::Host;
+use crate::error::ReplError;
+use crate::export::ExportHost;
 use crate::operations::{OPERATIONS, plain_keys, table};
 use crate::rows::{self, PreviewRows, RowRequest, StopCondition};
 use crate::select::{SelectBuilder, SelectOrder};
 use crate::tokens::{self, Kind, Token, find, join, split};
-use runi_model::ir::Location;
+use runi_model::ir::DataLocation;
 use runi_model::record::RunRecord;
 use runi_model::sql::readable_name;
 use runi_model::text::plural;
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 const PREVIEW_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
-pub struct Session {
+pub struct ReplSession {
     pub(crate) chain: StepChain,
     pub(crate) names: BTreeMap<String, SelectBuilder>,
     pub(crate) current: Option<(SelectBuilder, CatalogColumns)>,
@@ -34,7 +34,7 @@ pub struct Session {
 }
 
 #[derive(Debug, Clone, Default)]
-pub enum Output {
+pub enum ReplOutput {
     #[default]
     Nothing,
     Rows(PreviewRows),
@@ -46,21 +46,21 @@ pub enum Output {
 
 #[derive(Debug, Clone, Default)]
 pub struct ReplReply {
-    pub output: Output,
-    pub notes: Vec<Note>,
+    pub output: ReplOutput,
+    pub notes: Vec<ReplyNote>,
 }
 
 /// A sentence about a reply.
 #[derive(Debug, Clone)]
-pub enum Note {
+pub enum ReplyNote {
     Info(String),
     Warning(String),
     /// What to do next.
     Help(String),
 }
 
-impl From<Output> for ReplReply {
-    fn from(output: Output) -> Self {
+impl From<ReplOutput> for ReplReply {
+    fn from(output: ReplOutput) -> Self {
         Self {
             output,
             notes: Vec::new(),
@@ -79,11 +79,11 @@ pub(crate) fn named<'a, 'l>(tokens: &'a [Token<'l>]) -> (Option<&'l str>, &'a [T
 }
 
 /// A note for each source or step that has left out invalid rows.
-pub(crate) fn invalid(record: &RunRecord) -> Vec<Note> {
+pub(crate) fn invalid(record: &RunRecord) -> Vec<ReplyNote> {
     let mut notes = Vec::new();
     for stage in record.stages.iter().filter(|stage| stage.quarantined > 0) {
         let read = plural(stage.rows_in, "row");
-        notes.push(Note::Warning(format!(
+        notes.push(ReplyNote::Warning(format!(
             "`{}` left out {} of the {read} that it has read as invalid",
             stage.name, stage.quarantined
         )));
@@ -101,10 +101,10 @@ pub(crate) fn is_sql(tokens: &[Token<'_>]) -> bool {
     }
 }
 
-impl Session {
+impl ReplSession {
     /// It shows up to `limit` rows for each line. A line with a name shows its rows only if the session `is_interactive`.
     #[must_use]
-    pub fn new(catalog: Catalog, limit: usize, is_interactive: bool) -> Self {
+    pub fn new(catalog: ReplCatalog, limit: usize, is_interactive: bool) -> Self {
         let chain = StepChain {
             catalog: Arc::new(catalog),
             steps: Vec::new(),
@@ -133,9 +133,9 @@ impl Session {
     pub fn run(
         &mut self,
         line: &str,
-        host: &dyn Host,
+        host: &dyn ExportHost,
         stop: &AtomicBool,
-    ) -> Result<ReplReply, Error> {
+    ) -> Result<ReplReply, ReplError> {
         let mut next = self.clone();
         let stop = StopCondition {
             flag: stop,
@@ -172,7 +172,7 @@ impl Session {
         let select = next.lower(named(&tokens).1).ok()?;
         let plan = next.chain.plan(&select).ok()?;
         let is_file =
-            |location: &Location| location.scheme().is_none() && !location.format.is_database();
+            |location: &DataLocation| location.scheme().is_none() && !location.format.is_database();
         plan.pipeline.locations().all(is_file).then_some(())?;
         let stop = StopCondition {
             flag: stop,
@@ -230,7 +230,7 @@ impl Session {
             || ((is_in_value || names_one(&tokens)) && split(&tokens, "|").iter().any(has_literal))
     }
 
-    fn query(&mut self, line: &str, stop: StopCondition<'_>) -> Result<ReplReply, Error> {
+    fn query(&mut self, line: &str, stop: StopCondition<'_>) -> Result<ReplReply, ReplError> {
         let tokens = tokens::checked(line)?;
         if tokens.is_empty() {
             return Ok(ReplReply::default());
@@ -238,7 +238,7 @@ impl Session {
 
         let (name, tokens) = named(&tokens);
         if tokens.is_empty() {
-            return Err(Error::new("a table or a query is missing after `=`")
+            return Err(ReplError::new("a table or a query is missing after `=`")
                 .help("write `NAME = _` for the last result"));
         }
 
@@ -250,7 +250,7 @@ impl Session {
                     .any(|(operation, _)| operation.eq_ignore_ascii_case(name))
             {
                 return Err(
-                    Error::new(format!("a result cannot have the name `{name}`"))
+                    ReplError::new(format!("a result cannot have the name `{name}`"))
                         .at(name)
                         .help("choose another name"),
                 );
@@ -272,7 +272,11 @@ impl Session {
     }
 
     /// Shows the first rows, and makes the table the current one.
-    fn show(&mut self, select: SelectBuilder, stop: StopCondition<'_>) -> Result<ReplReply, Error> {
+    fn show(
+        &mut self,
+        select: SelectBuilder,
+        stop: StopCondition<'_>,
+    ) -> Result<ReplReply, ReplError> {
         let plan = self.chain.plan(&select)?;
         let (rows, record) = self.first(&plan, &select, self.limit, stop)?;
         self.current = Some((select, CatalogColumns::of(&plan.node)));
@@ -285,7 +289,7 @@ impl Session {
         select: &SelectBuilder,
         limit: usize,
         stop: StopCondition<'_>,
-    ) -> Result<(PreviewRows, RunRecord), Error> {
+    ) -> Result<(PreviewRows, RunRecord), ReplError> {
         let enough = Some(select.limit.unwrap_or(usize::MAX).min(limit + 1));
         rows::find(
             plan,
@@ -299,27 +303,27 @@ impl Session {
     pub(crate) fn reply(&self, rows: PreviewRows, record: &RunRecord) -> ReplReply {
         let mut notes = Vec::new();
         if rows.has_more {
-            notes.push(Note::Info(format!(
+            notes.push(ReplyNote::Info(format!(
                 "the table shows only {}; `:limit N` shows more",
                 plural(self.limit as u64, "row")
             )));
         }
         notes.extend(invalid(record));
         ReplReply {
-            output: Output::Rows(rows),
+            output: ReplOutput::Rows(rows),
             notes,
         }
     }
 
-    pub(crate) fn current(&self) -> Result<&(SelectBuilder, CatalogColumns), Error> {
+    pub(crate) fn current(&self) -> Result<&(SelectBuilder, CatalogColumns), ReplError> {
         self.current.as_ref().ok_or_else(|| {
-            Error::new("no table is chosen yet")
+            ReplError::new("no table is chosen yet")
                 .help("start the line with a table; `:tables` lists them")
         })
     }
 
     /// The `select` of a line without its name.
-    pub(crate) fn lower(&mut self, tokens: &[Token<'_>]) -> Result<SelectBuilder, Error> {
+    pub(crate) fn lower(&mut self, tokens: &[Token<'_>]) -> Result<SelectBuilder, ReplError> {
         let parts = split(tokens, "|");
         let (first, rest) = parts
             .split_first()
@@ -347,7 +351,7 @@ impl Session {
             [name, _, ..]
                 if !is_operation(name) && name.name().is_some_and(|name| is_table(&name)) =>
             {
-                return Err(Error::new("a `|` is missing after the table")
+                return Err(ReplError::new("a `|` is missing after the table")
                     .at(name.text)
                     .help(format!("write `{} | …`", name.text)));
             }
@@ -360,7 +364,7 @@ impl Session {
     }
 
     /// A query in SQL. `_` is the current table.
-    fn typed(&mut self, tokens: &[Token<'_>]) -> Result<SelectBuilder, Error> {
+    fn typed(&mut self, tokens: &[Token<'_>]) -> Result<SelectBuilder, ReplError> {
         let (tokens, limit) = match tokens {
             [query @ .., word, count] if word.is("limit") && count.text.parse::<u32>().is_ok() => {
                 (query, count.text.parse().ok())
@@ -391,7 +395,7 @@ impl Session {
             {
                 let help = "name a file when you start the shell, as in `runi repl trades.csv`; `:tables` lists the tables";
                 let name = name.name().ok_or_else(|| {
-                    Error::new("`from` needs the name of a table")
+                    ReplError::new("`from` needs the name of a table")
                         .at(name.text)
                         .help(help)
                 })?;

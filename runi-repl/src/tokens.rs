@@ -1,6 +1,6 @@
 //! Splits a line into tokens, and finds its parts. The compiler parses the expressions.
 
-use crate::error::Error;
+use crate::error::ReplError;
 use runi_model::sql::lexer::{Lexeme, next_lexeme};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,17 +83,17 @@ pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
 }
 
 /// The tokens of a line that can become SQL. They contain no line break, so they cannot add a tag to the scenario.
-pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, Error> {
+pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, ReplError> {
     let mut tokens = lex(line);
     tokens.pop_if(|last| last.is(";"));
 
     let mut open = Vec::new();
     for token in &tokens {
         if token.kind == Kind::Open {
-            return Err(Error::new("this quote is not closed").at(token.text));
+            return Err(ReplError::new("this quote is not closed").at(token.text));
         }
         if token.text.contains(char::is_control) {
-            return Err(Error::new("the line contains a control character")
+            return Err(ReplError::new("the line contains a control character")
                 .help("in a string, write `chr(10)` for a line break"));
         }
         match token.depth() {
@@ -103,17 +103,18 @@ pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, Error> {
                 (Some("("), ")") | (Some("["), "]") | (Some("{"), "}")
             ) =>
             {
-                return Err(
-                    Error::new(format!("this `{}` has no opening bracket", token.text))
-                        .at(token.text),
-                );
+                return Err(ReplError::new(format!(
+                    "this `{}` has no opening bracket",
+                    token.text
+                ))
+                .at(token.text));
             }
             _ => {}
         }
     }
 
     match open.pop() {
-        Some(bracket) => Err(Error::new(format!("a `{bracket}` is not closed"))),
+        Some(bracket) => Err(ReplError::new(format!("a `{bracket}` is not closed"))),
         None => Ok(tokens),
     }
 }
@@ -153,8 +154,8 @@ pub(crate) fn split<'a, 'l>(tokens: &'a [Token<'l>], separator: &str) -> Vec<&'a
 /// The tokens on one line. `write` gives the text of the token at a position, and how many tokens this text replaces.
 pub(crate) fn join(
     tokens: &[Token<'_>],
-    mut write: impl FnMut(usize) -> Result<Option<(String, usize)>, Error>,
-) -> Result<String, Error> {
+    mut write: impl FnMut(usize) -> Result<Option<(String, usize)>, ReplError>,
+) -> Result<String, ReplError> {
     let (mut text, mut at) = (String::new(), 0);
     while let Some(token) = tokens.get(at) {
         if at

@@ -9,7 +9,7 @@ use crate::reference::{ArtifactLocation, ArtifactReference, VersionSelector};
 use runi_model::contract::Contract;
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -131,7 +131,7 @@ impl Artifact {
         {
             [(descriptor, manifest)] => Self::new(layout, descriptor.clone(), manifest.clone()),
             [] => {
-                let mut known: Vec<Version> = artifacts
+                let mut known: Vec<SemanticVersion> = artifacts
                     .iter()
                     .filter_map(|(_, manifest)| manifest.parsed_version())
                     .collect();
@@ -218,7 +218,7 @@ impl Artifact {
 
     /// `None` if it has no valid version.
     #[must_use]
-    pub fn parsed_version(&self) -> Option<Version> {
+    pub fn parsed_version(&self) -> Option<SemanticVersion> {
         self.manifest.parsed_version()
     }
 

@@ -12,7 +12,7 @@ use crate::oci::{Descriptor, OciManifest, TITLE, VERSION};
 use crate::reference::{ArtifactLocation, ArtifactReference};
 use runi_model::contract::Contract;
 use runi_model::name::slug;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use std::path::PathBuf;
 
 const REPOSITORY: &str = "catalog";
@@ -67,7 +67,9 @@ impl ArtifactLocation {
 
                 // A workspace may have the name of this repository. Its tags are versions.
                 let mut tags: Vec<String> = remote.tags()?;
-                tags.retain(|tag| tag.parse::<Version>().is_err() && !tag.starts_with("sha256-"));
+                tags.retain(|tag| {
+                    tag.parse::<SemanticVersion>().is_err() && !tag.starts_with("sha256-")
+                });
                 tags.sort();
                 Ok(tags
                     .iter()
@@ -91,7 +93,9 @@ impl ArtifactLocation {
 
         let tag = slug(artifact.name());
         if let Ok(Some(listed)) = read(&remote, &tag, &layout)
-            && listed.version.and_then(|text| text.parse::<Version>().ok())
+            && listed
+                .version
+                .and_then(|text| text.parse::<SemanticVersion>().ok())
                 >= artifact.parsed_version()
         {
             return Ok(());

@@ -22,7 +22,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use rayon::prelude::*;
 use runi_lang::check::ContractEntry;
 use runi_lang::select::SelectError;
-use runi_lang::workspace::files::Scope;
+use runi_lang::workspace::files::WorkspaceScope;
 use runi_lang::workspace::{FileTree, OpenError, Workspace, manifest};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::workspace::MISSING_SECRET;
@@ -60,7 +60,7 @@ pub struct SourceCommit {
 
 impl SourceCommit {
     /// Whether the commit has exactly these workspace files, and lacks the other `paths`, too.
-    fn has(&self, scope: &Scope, paths: &BTreeSet<String>, files: &FileContents) -> bool {
+    fn has(&self, scope: &WorkspaceScope, paths: &BTreeSet<String>, files: &FileContents) -> bool {
         let is_equal = |(path, bytes): (&String, &Vec<u8>)| {
             // As in git, CRLF line endings do not count as a change.
             let has_same_lines = |committed: Vec<u8>| {
@@ -159,7 +159,10 @@ impl ArtifactContents {
                 .iter()
                 .map(|path| (path, workspace.loaded_text(path)))
                 .collect();
-            let (tree, settings) = (workspace.tree().as_ref(), Scope::of(workspace.manifest()));
+            let (tree, settings) = (
+                workspace.tree().as_ref(),
+                WorkspaceScope::of(workspace.manifest()),
+            );
             rayon::join(
                 || boms(&inventory),
                 || PackedWorkspace::of(&paths, &read(tree, &texts)?, &settings, origin),
@@ -434,7 +437,7 @@ impl PackedWorkspace {
     fn of(
         paths: &BTreeSet<String>,
         files: &FileContents,
-        scope: &Scope,
+        scope: &WorkspaceScope,
         origin: &BuildOrigin,
     ) -> Result<Self, ArtifactError> {
         let (archive, (hashed, is_changed)) = rayon::join(

@@ -6,7 +6,7 @@ use crate::error::ArtifactError;
 use crate::oci::{Digest, INDEX, MANIFEST, OciIndex};
 use reqwest::header::LINK;
 use reqwest::{Method, Url};
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use serde::Deserialize;
 
 /// The number of tags per request.
@@ -23,7 +23,7 @@ struct TagList {
 
 impl RegistryClient {
     /// The versions among the tags.
-    pub(crate) fn versions(&self) -> Result<Vec<Version>, ArtifactError> {
+    pub(crate) fn versions(&self) -> Result<Vec<SemanticVersion>, ArtifactError> {
         Ok(self
             .tags()?
             .iter()

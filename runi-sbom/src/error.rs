@@ -1,9 +1,9 @@
 //! Errors about artifacts.
 
-use runi_model::diagnostic::Code;
+use runi_model::diagnostic::DiagnosticCode;
 use runi_model::diagnostics::{artifacts, run};
 use runi_model::error::MissingFeature;
-use runi_model::scalar::{Date, Version};
+use runi_model::scalar::{Date, SemanticVersion};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -35,7 +35,7 @@ pub enum ArtifactError {
     Older {
         reference: String,
         found: String,
-        known: Version,
+        known: SemanticVersion,
         name: String,
     },
     #[error("cannot {action} `{}`: {source}", path.display())]
@@ -66,7 +66,7 @@ impl ArtifactError {
 
     /// The diagnostic code. `None` for usage errors.
     #[must_use]
-    pub fn code(&self) -> Option<&'static Code> {
+    pub fn code(&self) -> Option<&'static DiagnosticCode> {
         match self {
             Self::Damaged { .. } => Some(&artifacts::DAMAGED),
             Self::NotFound(_) => Some(&artifacts::NOT_FOUND),

@@ -7,7 +7,7 @@ use crate::artifact::Artifact;
 use crate::contents::BuildOrigin;
 use crate::reference::ArtifactReference;
 use rayon::prelude::*;
-use runi_lang::workspace::files::Scope;
+use runi_lang::workspace::files::WorkspaceScope;
 use runi_lang::workspace::{FileTree, build_key, manifest};
 use runi_model::scalar::Date;
 use runi_state::{StateError, UserKey};
@@ -83,7 +83,7 @@ impl BuildInputs<'_> {
     fn listed(&self) -> Option<impl Iterator<Item = String>> {
         let text = self.tree.read(manifest::FILE).ok()?;
         let manifest = manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest;
-        let entries = self.tree.list(&Scope::of(&manifest)).ok()?;
+        let entries = self.tree.list(&WorkspaceScope::of(&manifest)).ok()?;
         self.tree
             .problems()
             .is_empty()

@@ -3,7 +3,7 @@
 //! proves when the signature was made. Verification works offline.
 
 use crate::error::{ArtifactError, VerifyError};
-use runi_lang::workspace::manifest::Identity;
+use runi_lang::workspace::manifest::KeylessIdentity;
 use runi_model::error::with_causes;
 use sigstore_sign::oidc::IdentityToken;
 use sigstore_sign::trust_root::{SigningConfig, SigstoreInstance, TrustedRoot};
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Signs with the ambient OIDC identity of a CI job.
 pub struct IdentitySigner {
     /// The identity that is expected.
-    identity: Identity,
+    identity: KeylessIdentity,
     /// The JSON of `trusted_root`, if the workspace does not use the public Sigstore.
     trusted_root: Option<String>,
     context: SigningContext,
@@ -47,7 +47,7 @@ impl IdentitySigner {
     /// # Errors
     /// When there is no ambient identity, or a document is invalid.
     pub fn new(
-        identity: Identity,
+        identity: KeylessIdentity,
         signing_config: Option<&str>,
         trusted_root: Option<String>,
     ) -> Result<Self, ArtifactError> {
@@ -190,7 +190,7 @@ impl CertifiedIdentity {
     }
 
     /// Whether this is the trusted identity.
-    pub(crate) fn is(&self, trusted: &Identity) -> bool {
+    pub(crate) fn is(&self, trusted: &KeylessIdentity) -> bool {
         let is_named = match trusted.identity.strip_suffix('*') {
             Some(start) => self.identity.starts_with(start),
             None => self.identity == trusted.identity,

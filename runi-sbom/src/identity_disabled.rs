@@ -3,7 +3,7 @@
 //! Both types are uninhabited, so such a build can neither create nor accept a keyless signature.
 
 use crate::error::{ArtifactError, NO_KEYLESS, VerifyError};
-use runi_lang::workspace::manifest::Identity;
+use runi_lang::workspace::manifest::KeylessIdentity;
 use std::fmt;
 
 /// A keyless signer, which this build cannot create.
@@ -13,7 +13,11 @@ pub enum IdentitySigner {}
 impl IdentitySigner {
     /// # Errors
     /// Always returns [`ArtifactError::MissingFeature`].
-    pub fn new(_: Identity, _: Option<&str>, _: Option<String>) -> Result<Self, ArtifactError> {
+    pub fn new(
+        _: KeylessIdentity,
+        _: Option<&str>,
+        _: Option<String>,
+    ) -> Result<Self, ArtifactError> {
         Err(NO_KEYLESS.into())
     }
 
@@ -33,7 +37,7 @@ impl CertifiedIdentity {
         Err(ArtifactError::from(NO_KEYLESS).into())
     }
 
-    pub(crate) fn is(&self, _: &Identity) -> bool {
+    pub(crate) fn is(&self, _: &KeylessIdentity) -> bool {
         match *self {}
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::error::ArtifactError;
 use crate::oci::{Descriptor, Digest, EMPTY_CONFIG, MANIFEST, OciIndex, OciManifest, PIPELINE};
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -147,7 +147,7 @@ impl OciLayout {
     ///
     /// # Errors
     /// When it is damaged.
-    pub fn versions(&self) -> Result<Vec<Version>, ArtifactError> {
+    pub fn versions(&self) -> Result<Vec<SemanticVersion>, ArtifactError> {
         Ok(self
             .artifacts()?
             .iter()

@@ -1,7 +1,7 @@
 //! The JSON documents of the
 //! [OCI image specification](https://github.com/opencontainers/image-spec), version 1.1.
 
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -159,7 +159,7 @@ impl OciManifest {
         self.annotations.get(VERSION).map(String::as_str)
     }
 
-    pub(crate) fn parsed_version(&self) -> Option<Version> {
+    pub(crate) fn parsed_version(&self) -> Option<SemanticVersion> {
         self.version()?.parse().ok()
     }
 }

@@ -2,7 +2,7 @@
 //! schemas and contracts.
 
 use crate::{Artifact, ArtifactError, ArtifactTree, ContentsError};
-use runi_lang::workspace::{FileTree, Report, Workspace};
+use runi_lang::workspace::{CheckReport, FileTree, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
@@ -127,7 +127,7 @@ pub fn check_plans(
 #[derive(Debug)]
 pub struct CompiledArtifact {
     pub workspace: Workspace,
-    pub report: Report,
+    pub report: CheckReport,
     pub pipelines: Vec<Pipeline>,
 }
 
@@ -166,13 +166,13 @@ impl CompiledArtifact {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use runi_model::ir::Origin;
+    use runi_model::ir::SourceOrigin;
 
     #[test]
     fn a_plan_has_each_scenario_once() {
         let scenario = |slug: &str| Pipeline {
             slug: slug.to_owned(),
-            ..Pipeline::new(slug, Origin::default(), "dev")
+            ..Pipeline::new(slug, SourceOrigin::default(), "dev")
         };
         let read = |scenarios: &[&str]| {
             let plan: Vec<_> = scenarios.iter().map(|slug| scenario(slug)).collect();
@@ -192,7 +192,7 @@ mod tests {
         let plan = |names: &[&str]| -> Vec<Pipeline> {
             names
                 .iter()
-                .map(|name| Pipeline::new(*name, Origin::default(), "dev"))
+                .map(|name| Pipeline::new(*name, SourceOrigin::default(), "dev"))
                 .collect()
         };
         let layer = write(&plan(&["a", "b"])).unwrap();

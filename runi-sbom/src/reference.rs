@@ -2,7 +2,7 @@
 //! `oci://HOST/REPOSITORY`.
 
 use crate::oci::Digest;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -157,7 +157,7 @@ impl FromStr for ArtifactReference {
         // A path or a host may contain colons, too.
         match text
             .rsplit_once(':')
-            .filter(|(_, tag)| tag.parse::<Version>().is_ok())
+            .filter(|(_, tag)| tag.parse::<SemanticVersion>().is_ok())
         {
             Some((location, tag)) => Ok(Self {
                 location: location.parse()?,

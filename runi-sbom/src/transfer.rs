@@ -8,7 +8,7 @@ use crate::layout::OciLayout;
 use crate::oci::{Descriptor, Digest, OciIndex, PIPELINE, TAG};
 use crate::reference::{ArtifactLocation, ArtifactReference, VersionSelector};
 use crate::verify::PREDICATE_TYPE;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ impl ArtifactLocation {
     ///
     /// # Errors
     /// When the location cannot be read.
-    pub fn versions(&self) -> Result<Vec<Version>, ArtifactError> {
+    pub fn versions(&self) -> Result<Vec<SemanticVersion>, ArtifactError> {
         match self {
             Self::Directory(path) => match OciLayout::open(path) {
                 Err(ArtifactError::NotFound(_)) => Ok(Vec::new()),

@@ -1,6 +1,6 @@
 //! The files of an artifact together with the data of a directory, as the compiler sees them.
 
-use runi_lang::workspace::files::{Entry, FileTree, Scope, Stat};
+use runi_lang::workspace::files::{FileEntry, FileStat, FileTree, WorkspaceScope};
 use runi_lang::workspace::{MemoryTree, WorkingCopy};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -37,13 +37,13 @@ impl ArtifactTree {
 }
 
 impl FileTree for ArtifactTree {
-    fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
+    fn list(&self, scope: &WorkspaceScope) -> io::Result<Vec<FileEntry>> {
         self.artifact.list(scope)
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {
         let is_source =
-            runi_lang::workspace::files::Role::of(path).is_some() || path.starts_with("Runi.");
+            runi_lang::workspace::files::FileRole::of(path).is_some() || path.starts_with("Runi.");
         match (self.artifact.read(path), &self.directory) {
             (Err(error), Some(directory)) if error.kind() == ErrorKind::NotFound && !is_source => {
                 directory.read(path)
@@ -52,7 +52,7 @@ impl FileTree for ArtifactTree {
         }
     }
 
-    fn stat(&self, path: &str) -> Option<Stat> {
+    fn stat(&self, path: &str) -> Option<FileStat> {
         self.artifact
             .stat(path)
             .or_else(|| self.directory.as_ref()?.stat(path))

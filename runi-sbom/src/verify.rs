@@ -18,8 +18,10 @@ use crate::oci::{Descriptor, OciManifest};
 use crate::statement::{
     Attestation, AttestedChanges, CHANGES, PROVENANCE, TEST_RESULT, TestResults,
 };
-use runi_lang::workspace::manifest::{KeyOwner, Policy, Purpose, Requirement, TrustedKey};
-use runi_model::scalar::{Date, Version};
+use runi_lang::workspace::manifest::{
+    KeyOwner, SignaturePurpose, TrustRequirement, TrustSettings, TrustedKey,
+};
+use runi_model::scalar::{Date, SemanticVersion};
 use runi_model::text::quoted;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,8 +33,8 @@ pub struct TrustPolicy {
     pub workspace: Option<String>,
     pub keys: BTreeMap<String, TrustedKey>,
     /// What the keys must be allowed to sign.
-    pub purpose: Purpose,
-    pub policy: Policy,
+    pub purpose: SignaturePurpose,
+    pub policy: TrustSettings,
     /// The JSON of `trusted_root` in `[sigstore]`. `None` for the public Sigstore.
     pub trusted_root: Option<String>,
     pub today: Date,
@@ -132,8 +134,8 @@ pub fn verify(artifact: &Artifact, trust: &TrustPolicy) -> Verification {
         ));
     }
 
-    let require = |requirement: Requirement| trust.policy.require.contains(&requirement);
-    if require(Requirement::Provenance) {
+    let require = |requirement: TrustRequirement| trust.policy.require.contains(&requirement);
+    if require(TrustRequirement::Provenance) {
         checks.push(check(
             "provenance",
             provenance(artifact, &found, trust.policy.allow_uncommitted),
@@ -141,10 +143,10 @@ pub fn verify(artifact: &Artifact, trust: &TrustPolicy) -> Verification {
     } else if let Err(reason) = commit(artifact, trust.policy.allow_uncommitted) {
         checks.push(check("provenance", Err(reason)));
     }
-    if require(Requirement::Tests) {
+    if require(TrustRequirement::Tests) {
         checks.push(check("tests", tests(&found)));
     }
-    if require(Requirement::Changes) {
+    if require(TrustRequirement::Changes) {
         checks.push(check("changes", changes(artifact, &found)));
     }
     Verification {
@@ -345,7 +347,7 @@ fn changes(artifact: &Artifact, found: &AttachedSignatures) -> CheckResult {
     // A comparison with itself finds nothing.
     let earlier = signed
         .iter()
-        .filter_map(|changes| changes.since.parse::<Version>().ok())
+        .filter_map(|changes| changes.since.parse::<SemanticVersion>().ok())
         .filter(|since| Some(*since) < artifact.parsed_version());
     match earlier.max() {
         Some(since) => Ok(format!("no change since {since} is denied")),

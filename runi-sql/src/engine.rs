@@ -8,13 +8,13 @@ use crate::check::assertion::type_assertion;
 use crate::check::expr::{RowInput, type_expr};
 use crate::check::query::{plan_query, type_query};
 use crate::error::QueryError;
-use crate::execution::evaluate::{self, CompiledExpr, Evaluation};
-use crate::functions::registry::Functions;
+use crate::execution::evaluate::{self, CompiledExpr, EvaluationContext};
+use crate::functions::registry::FunctionCatalog;
 use crate::messages::cannot_plan;
 use crate::parser::nesting::with_stack;
 use crate::parser::text::SqlText;
-use crate::planner::View;
-use crate::rewrite::small_groups::{leave_out, members};
+use crate::planner::PlannerView;
+use crate::rewrite::small_groups::{members, suppress_small_groups};
 use arrow::datatypes::{DataType as ArrowType, SchemaRef};
 use datafusion::common::config::ConfigOptions;
 use datafusion::logical_expr::LogicalPlan;
@@ -23,8 +23,8 @@ use runi_io::types;
 use runi_model::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
-    Bindings, Canonical, ColumnRef, Flow, MinGroupError, QueryFlow, SqlEngine, SqlError,
-    SqlErrorKind, TypedExpr, TypedQuery, Unbounded, future_columns,
+    CanonicalSql, ColumnRef, MinGroupError, QueryFlow, SqlBindings, SqlEngine, SqlError,
+    SqlErrorKind, StreamFlow, TypedExpr, TypedQuery, UnboundedReason, future_columns,
 };
 use runi_model::types::DataType;
 use rustc_hash::FxHashMap;
@@ -36,24 +36,24 @@ use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 const CACHE_MAX: usize = 65_536;
 
 /// A cache that all threads share.
-type Cache<K, V> = RwLock<FxHashMap<K, V>>;
+type SharedCache<K, V> = RwLock<FxHashMap<K, V>>;
 
 /// The id of the input schema, the SQL, and its parameters.
-type ExprKey = (u64, String, Bindings);
+type ExprKey = (u64, String, SqlBindings);
 
 /// The names and schema ids of the views, the SQL, and its parameters.
-type QueryKey = (Vec<(String, u64)>, String, Bindings);
+type QueryKey = (Vec<(String, u64)>, String, SqlBindings);
 
 /// Checks, compiles and evaluates SQL for the compiler and the runner.
 #[derive(Debug, Default)]
 pub struct DataFusionEngine {
-    pub functions: Functions,
+    pub functions: FunctionCatalog,
     pub(crate) options: Arc<ConfigOptions>,
-    inputs: Cache<Schema, Result<Arc<RowInput>, Vec<SqlError>>>,
-    exprs: Cache<ExprKey, Result<TypedExpr, Vec<SqlError>>>,
-    queries: Cache<QueryKey, Result<TypedQuery, Vec<SqlError>>>,
+    inputs: SharedCache<Schema, Result<Arc<RowInput>, Vec<SqlError>>>,
+    exprs: SharedCache<ExprKey, Result<TypedExpr, Vec<SqlError>>>,
+    queries: SharedCache<QueryKey, Result<TypedQuery, Vec<SqlError>>>,
     /// The engines that also have these functions of plugins.
-    extended: Cache<Vec<PluginFunction>, Result<Arc<DataFusionEngine>, Vec<SqlError>>>,
+    extended: SharedCache<Vec<PluginFunction>, Result<Arc<DataFusionEngine>, Vec<SqlError>>>,
 }
 
 impl DataFusionEngine {
@@ -67,7 +67,7 @@ impl DataFusionEngine {
     /// The names of the functions that SQL can call, sorted, each with an example of a call if it has one.
     #[must_use]
     pub fn function_usages(&self) -> BTreeMap<String, Option<String>> {
-        let Functions {
+        let FunctionCatalog {
             scalar,
             higher_order,
             aggregate,
@@ -88,7 +88,7 @@ impl DataFusionEngine {
     pub(crate) fn with_text<T>(
         &self,
         sql: &str,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
         work: impl FnOnce(&Self, &SqlText<'_>) -> Result<T, Vec<SqlError>>,
     ) -> Result<T, Vec<SqlError>> {
         let text = SqlText::new(sql, bindings)?;
@@ -140,8 +140,8 @@ impl DataFusionEngine {
         &self,
         sql: &str,
         schema: &SchemaRef,
-        bindings: &Bindings,
-        evaluation: impl Into<Evaluation>,
+        bindings: &SqlBindings,
+        evaluation: impl Into<EvaluationContext>,
     ) -> Result<CompiledExpr, QueryError> {
         self.compile_as(sql, schema, bindings, &evaluation.into(), None)
     }
@@ -151,8 +151,8 @@ impl DataFusionEngine {
         &self,
         sql: &str,
         schema: &SchemaRef,
-        bindings: &Bindings,
-        evaluation: &Evaluation,
+        bindings: &SqlBindings,
+        evaluation: &EvaluationContext,
         wanted: Option<&ArrowType>,
     ) -> Result<CompiledExpr, QueryError> {
         self.with_text(sql, bindings, |engine, text| {
@@ -188,13 +188,13 @@ impl DataFusionEngine {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Result<LogicalPlan, Vec<SqlError>> {
         let inputs = views
             .iter()
             .map(|(_, schema)| self.input(schema))
             .collect::<Result<Vec<_>, _>>()?;
-        let views: Vec<View> = views
+        let views: Vec<PlannerView> = views
             .iter()
             .zip(&inputs)
             .map(|((name, _), input)| view(name, input))
@@ -205,7 +205,7 @@ impl DataFusionEngine {
     }
 
     /// The views for normal forms; `None` if the engine does not know the type of a column.
-    fn nullable_views(&self, views: &[(String, Schema)]) -> Option<Vec<View>> {
+    fn nullable_views(&self, views: &[(String, Schema)]) -> Option<Vec<PlannerView>> {
         let input = |schema| {
             self.nullable_input(schema)
                 .filter(|input| input.untyped.is_empty())
@@ -217,7 +217,7 @@ impl DataFusionEngine {
     }
 }
 
-fn view(name: &str, input: &RowInput) -> View {
+fn view(name: &str, input: &RowInput) -> PlannerView {
     (
         name.to_owned(),
         Arc::new(LogicalTableSource::new(Arc::clone(input.schema.inner()))),
@@ -237,7 +237,7 @@ impl SqlEngine for DataFusionEngine {
         &self,
         sql: &str,
         input: &Schema,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Result<TypedExpr, Vec<SqlError>> {
         let input = self.input(input)?;
         let key = (input.id, sql.to_owned(), bindings.clone());
@@ -252,7 +252,7 @@ impl SqlEngine for DataFusionEngine {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Result<TypedQuery, Vec<SqlError>> {
         let mut ids = Vec::with_capacity(views.len());
         let mut inputs = Vec::with_capacity(views.len());
@@ -266,7 +266,7 @@ impl SqlEngine for DataFusionEngine {
             &self.queries,
             &(ids, sql.to_owned(), bindings.clone()),
             || {
-                let views: Vec<View> = views
+                let views: Vec<PlannerView> = views
                     .iter()
                     .zip(&inputs)
                     .map(|((name, _), input)| view(name, input))
@@ -282,7 +282,7 @@ impl SqlEngine for DataFusionEngine {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
+        bindings: &SqlBindings,
         floor: &MinGroup,
     ) -> Result<Vec<ColumnRef>, MinGroupError> {
         // Other errors of the `select` are reported elsewhere.
@@ -290,7 +290,7 @@ impl SqlEngine for DataFusionEngine {
             return Ok(Vec::new());
         };
         let members = with_stack(|| members(&plan, floor));
-        leave_out(plan, floor, &Arc::default())
+        suppress_small_groups(plan, floor, &Arc::default())
             .map(|_| members)
             .map_err(|error| MinGroupError {
                 reason: error
@@ -303,9 +303,9 @@ impl SqlEngine for DataFusionEngine {
     fn flow(
         &self,
         query: &QueryNode,
-        views: &[(String, Schema, Flow)],
+        views: &[(String, Schema, StreamFlow)],
         window: Option<&WindowKind>,
-    ) -> Result<QueryFlow, Unbounded> {
+    ) -> Result<QueryFlow, UnboundedReason> {
         with_stack(|| crate::analysis::flow::flow(query, views, window))
     }
 
@@ -323,8 +323,8 @@ impl SqlEngine for DataFusionEngine {
         sql: &str,
         input: &Schema,
         called: &BTreeMap<String, String>,
-        bindings: &Bindings,
-    ) -> Option<Canonical> {
+        bindings: &SqlBindings,
+    ) -> Option<CanonicalSql> {
         let input = self.nullable_input(input)?;
         self.with_text(sql, bindings, |engine, text| {
             Ok(if input.reads_untyped(text) {
@@ -340,8 +340,8 @@ impl SqlEngine for DataFusionEngine {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
-    ) -> Option<Canonical> {
+        bindings: &SqlBindings,
+    ) -> Option<CanonicalSql> {
         let open = views.iter().map(|(name, schema)| {
             // Because of this additional column, the normal form of `*` differs from that of a list of all current columns.
             let mut open = schema.clone();
@@ -363,7 +363,7 @@ impl SqlEngine for DataFusionEngine {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Option<String> {
         let sources = self.nullable_views(views)?;
         self.with_text(sql, bindings, |engine, text| {
@@ -378,7 +378,7 @@ impl SqlEngine for DataFusionEngine {
 }
 
 fn cached<K: Eq + Hash + Clone, V: Clone>(
-    cache: &Cache<K, V>,
+    cache: &SharedCache<K, V>,
     key: &K,
     compute: impl FnOnce() -> V,
 ) -> V {

@@ -1,6 +1,6 @@
 //! Errors that occur while SQL is planned or executed.
 
-use runi_io::{Blame, StorageError};
+use runi_io::{ErrorCategory, StorageError};
 use runi_plugin::PluginError;
 
 /// A failure to plan or run SQL. Messages never quote the values of rows.
@@ -25,7 +25,7 @@ pub enum QueryError {
 
     /// An error of DataFusion or Arrow that has no variant of its own, or a bug.
     #[error("{context}: {message}")]
-    Engine {
+    Other {
         /// The operation that failed, such as "cannot evaluate an assertion".
         context: String,
         message: String,
@@ -39,28 +39,28 @@ impl QueryError {
         match self {
             Self::Query { .. } => "E0806",
             Self::OutOfMemory { .. } => "E0820",
-            Self::Engine { .. } => "E0811",
+            Self::Other { .. } => "E0811",
             Self::Plugin(error) => error.code(),
         }
     }
 
     /// Who has to act, which determines the exit code.
     #[must_use]
-    pub fn blame(&self) -> Blame {
+    pub fn category(&self) -> ErrorCategory {
         match self {
-            Self::OutOfMemory { .. } => Blame::Environment,
-            Self::Plugin(error) if error.is_environmental() => Blame::Environment,
-            Self::Plugin(_) => Blame::Data,
-            Self::Query { message, .. } | Self::Engine { message, .. } => {
-                Blame::of_message(message)
+            Self::OutOfMemory { .. } => ErrorCategory::Environment,
+            Self::Plugin(error) if error.is_environmental() => ErrorCategory::Environment,
+            Self::Plugin(_) => ErrorCategory::Data,
+            Self::Query { message, .. } | Self::Other { message, .. } => {
+                ErrorCategory::of_message(message)
             }
         }
     }
 
     /// For `map_err`: adds the failed operation to the error of a library.
-    pub fn engine<E: std::fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
+    pub fn context<E: std::fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
         let context = context.into();
-        move |error| Self::Engine {
+        move |error| Self::Other {
             context,
             message: error.to_string(),
         }
@@ -77,7 +77,7 @@ impl From<QueryError> for StorageError {
     fn from(error: QueryError) -> Self {
         Self::External {
             code: error.code(),
-            category: error.blame(),
+            category: error.category(),
             message: error.to_string(),
         }
     }

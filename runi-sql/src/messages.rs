@@ -154,20 +154,20 @@ pub(crate) fn not_allowed(
     }
 }
 
-/// A part of a query that is not allowed, found where its place in the text is unknown.
+/// A part of a query that is not allowed, found where its position in the text is unknown.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct Refused {
+pub(crate) struct RejectedSql {
     message: String,
     help: String,
 }
 
-/// Returns an error with a [`Refused`].
-pub(crate) fn refused<T>(
+/// Returns an error with a [`RejectedSql`].
+pub(crate) fn rejected<T>(
     message: impl Into<String>,
     help: impl Into<String>,
 ) -> Result<T, DataFusionError> {
-    Err(DataFusionError::External(Box::new(Refused {
+    Err(DataFusionError::External(Box::new(RejectedSql {
         message: message.into(),
         help: help.into(),
     })))
@@ -186,7 +186,7 @@ pub(crate) fn cannot_plan(sql: &str, errors: &[SqlError]) -> QueryError {
         .map(|error| error.message.as_str())
         .collect::<Vec<_>>()
         .join("; ");
-    QueryError::Engine {
+    QueryError::Other {
         context: format!("cannot plan `{sql}`"),
         message,
     }
@@ -219,7 +219,7 @@ fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_
         if let Some(UnknownView(name)) = external.downcast_ref() {
             return unknown_table(name.clone(), range, text, known.views.to_vec());
         }
-        if let Some(Refused { message, help }) = external.downcast_ref() {
+        if let Some(RejectedSql { message, help }) = external.downcast_ref() {
             return not_allowed(message, range, help);
         }
     }

@@ -2,7 +2,7 @@
 //! catalogs, so SQL cannot read files.
 
 use crate::engine::DataFusionEngine;
-use crate::functions::registry::Functions;
+use crate::functions::registry::FunctionCatalog;
 use crate::rewrite::guarded_joins::logical_rules;
 use chrono::{DateTime, Utc};
 use datafusion::arrow::datatypes::DataType as ArrowType;
@@ -22,7 +22,7 @@ use datafusion::sql::planner::{ParserOptions, SqlToRel};
 use std::sync::Arc;
 
 /// A table that a query can read, with its name.
-pub(crate) type View = (String, Arc<dyn TableSource>);
+pub(crate) type PlannerView = (String, Arc<dyn TableSource>);
 
 #[derive(Debug, thiserror::Error)]
 #[error("unknown source or step `{0}`")]
@@ -31,11 +31,11 @@ pub(crate) struct UnknownView(pub(crate) String);
 /// The functions and views for one statement.
 pub(crate) struct SqlContext<'a> {
     engine: &'a DataFusionEngine,
-    views: &'a [View],
+    views: &'a [PlannerView],
 }
 
 impl<'a> SqlContext<'a> {
-    pub(crate) fn new(engine: &'a DataFusionEngine, views: &'a [View]) -> Self {
+    pub(crate) fn new(engine: &'a DataFusionEngine, views: &'a [PlannerView]) -> Self {
         Self { engine, views }
     }
 
@@ -155,7 +155,7 @@ pub(crate) fn recompute_schemas(plan: LogicalPlan) -> Result<LogicalPlan> {
 ///
 /// # Errors
 /// When a rule of the optimizer fails.
-pub(crate) fn optimize(plan: LogicalPlan, functions: &Functions) -> Result<LogicalPlan> {
+pub(crate) fn optimize(plan: LogicalPlan, functions: &FunctionCatalog) -> Result<LogicalPlan> {
     let mut aggregates = MemoryFunctionRegistry::new();
     for function in functions.aggregate.values() {
         aggregates.register_udaf(Arc::clone(function))?;

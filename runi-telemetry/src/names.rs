@@ -2,7 +2,7 @@
 //! [OpenLineage conventions](https://openlineage.io/docs/spec/naming), so that lineage connects
 //! across tools.
 
-use runi_model::ir::{KAFKA, POSTGRES, System, TableName, scheme};
+use runi_model::ir::{DatabaseSystem, KAFKA, POSTGRES, TableName, scheme};
 use runi_model::path::normalized;
 use std::path::PathBuf;
 
@@ -32,7 +32,7 @@ impl DatasetNamer {
                 format!("{database}/{}_{table}", own.environment)
             }
             _ if std::path::Path::new(path).starts_with(".runi") => path.to_owned(),
-            _ => runi_model::ir::path_in_place(&own.path, path),
+            _ => runi_model::ir::path_in_location(&own.path, path),
         }
     }
 
@@ -122,7 +122,7 @@ pub(crate) fn dataset_location(path: &str) -> String {
 }
 
 fn is_server(scheme: &str) -> bool {
-    matches!(scheme, POSTGRES | KAFKA) || System::parse(scheme).is_some()
+    matches!(scheme, POSTGRES | KAFKA) || DatabaseSystem::parse(scheme).is_some()
 }
 
 #[cfg(test)]

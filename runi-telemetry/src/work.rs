@@ -10,7 +10,7 @@ use runi_model::contract::OnFail;
 use runi_model::ir::{ContractBinding, NodeKind, Pipeline, SinkNode};
 use runi_model::record::{FileRecord, RuleCount, RunRecord, StageRecord, StreamRecord};
 use runi_model::schema;
-use runi_model::sql::{Certainty, Influence};
+use runi_model::sql::{Influence, LineageCertainty};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -292,7 +292,7 @@ fn output(
     let columns = sink.columns.iter().map(|column| {
         let known = lineage()
             .find(|known| known.column == column.name)
-            .filter(|known| !matches!(known.certainty, Certainty::Opaque(_)));
+            .filter(|known| !matches!(known.certainty, LineageCertainty::Opaque(_)));
         ColumnTelemetry {
             name: column.name.clone(),
             ty: column.ty.to_string(),
@@ -303,7 +303,8 @@ fn output(
                     .map(|(from, how)| (from.view.clone(), from.column.clone(), *how))
                     .collect()
             }),
-            is_approximate: known.is_some_and(|known| known.certainty == Certainty::Approximate),
+            is_approximate: known
+                .is_some_and(|known| known.certainty == LineageCertainty::Approximate),
             is_masked: column.mask.is_some(),
         }
     });

@@ -10,7 +10,9 @@ use runi_connectors::file_connectors;
 use runi_engine::EngineError;
 use runi_engine::run::RunOptions;
 use runi_io::secret::SecretOrigin;
-use runi_model::ir::{Format, Location, NodeId, NodeKind, Pipeline, Route, SinkNode, WriteMode};
+use runi_model::ir::{
+    DataLocation, NodeId, NodeKind, Pipeline, RowRoute, SinkNode, StorageFormat, WriteMode,
+};
 use runi_model::record::RunRecord;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -25,7 +27,7 @@ pub struct TestInputs {
     /// The directory that has all files.
     pub root: PathBuf,
     /// Replaces the locations of sources, by name.
-    pub locations: BTreeMap<String, Location>,
+    pub locations: BTreeMap<String, DataLocation>,
     /// The rows that a table has before the run. Its sink then has all rows of the table in [`CapturedRun::sinks`].
     pub(crate) before: Option<InitialRows>,
     /// Removes `root` at the end, if it was made for the test.
@@ -171,24 +173,27 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
     let invalid = pipeline
         .sinks
         .iter()
-        .filter(|sink| sink.route == Route::Invalid)
+        .filter(|sink| sink.route == RowRoute::Invalid)
         .map(|sink| sink.name.clone());
     let quarantines: BTreeSet<String> = invalid.chain([INVALID.to_owned()]).collect();
-    pipeline.sinks.retain(|sink| sink.route != Route::Invalid);
+    pipeline
+        .sinks
+        .retain(|sink| sink.route != RowRoute::Invalid);
     let quarantine = pipelines::sink(
         INVALID,
         NodeId(0),
-        Location::new("", Format::Arrow),
+        DataLocation::new("", StorageFormat::Arrow),
         Vec::new(),
     );
     pipeline.sinks.push(SinkNode {
-        route: Route::Invalid,
+        route: RowRoute::Invalid,
         ..quarantine
     });
 
     let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
     for (number, sink) in pipeline.sinks.iter_mut().enumerate() {
-        sink.location = pipelines::location(dir.path(), &format!("{number}.arrow"), Format::Arrow);
+        sink.location =
+            pipelines::location(dir.path(), &format!("{number}.arrow"), StorageFormat::Arrow);
         sink.metadata = false;
         sink.partition.clear();
         sink.mode = WriteMode::Replace {
@@ -224,7 +229,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
             Some(before) => before.rows_after(&sink.location, dir.path())?,
             None => read_output(Path::new(&sink.location.path))?,
         };
-        if sink.route == Route::Invalid {
+        if sink.route == RowRoute::Invalid {
             sinks.extend(quarantines.iter().map(|name| (name.clone(), rows.clone())));
         } else {
             sinks.insert(sink.name.clone(), rows);
@@ -255,7 +260,7 @@ fn redirect_sources(pipeline: &mut Pipeline, inputs: &TestInputs) -> Result<(), 
             source.location = location.clone();
         } else if source.previous {
             // A test does not depend on what earlier runs have written.
-            source.location = Location::new(NO_ROWS, Format::parquet());
+            source.location = DataLocation::new(NO_ROWS, StorageFormat::parquet());
         } else if source.location.encryption_key().is_some() {
             return Err(CaptureError::Encrypted {
                 source_name: node.name.clone(),

@@ -3,8 +3,8 @@
 use crate::capture::{CaptureError, TestInputs, capture};
 use crate::error::TestError;
 use crate::pipelines::contract_of;
-use crate::properties::{self, DeclaredIntent, Settings};
-use crate::report::Outcome;
+use crate::properties::{self, DeclaredIntent, PropertySettings};
+use crate::report::TestOutcome;
 use crate::synth::SynthError;
 use crate::{example, golden, synthetic};
 use runi_lang::ast::ExamplesBlock;
@@ -28,13 +28,13 @@ pub(crate) enum TestExpectation {
     Rejected(synthetic::ExpectedRejections),
     Tables(ExamplesBlock),
     /// The properties make their own inputs.
-    Properties(DeclaredIntent, Settings),
+    Properties(DeclaredIntent, PropertySettings),
 }
 
 impl TestCase {
     /// Runs `pipeline` on the inputs, and compares its outputs with the expected ones. It is the pipeline of the case, or a variant of it.
     #[must_use]
-    pub fn run(&self, pipeline: &Pipeline) -> Outcome {
+    pub fn run(&self, pipeline: &Pipeline) -> TestOutcome {
         let captured = || {
             capture(pipeline, &self.inputs).map_err(|error| match error {
                 CaptureError::Run { .. } if self.is_synthetic() => TestError::SyntheticRun(error),
@@ -45,7 +45,7 @@ impl TestCase {
         let outcome = match &self.expected {
             TestExpectation::Golden(golden, root, planned) => captured().and_then(|captured| {
                 let mut outcome = golden::judge(golden, &captured, root)?;
-                if let Outcome::Failed {
+                if let TestOutcome::Failed {
                     differences,
                     quarantined,
                 } = &mut outcome
@@ -68,12 +68,12 @@ impl TestCase {
             }
         };
 
-        outcome.unwrap_or_else(Outcome::from)
+        outcome.unwrap_or_else(TestOutcome::from)
     }
 
     /// As [`Self::run`], but generated rows and the cells that an example omits follow the contracts of the mutant, as they would after an
     /// edit by hand. `contracts` are those of the workspace.
-    pub(crate) fn run_mutant(&self, mutant: &Pipeline, contracts: &[ContractEntry]) -> Outcome {
+    pub(crate) fn run_mutant(&self, mutant: &Pipeline, contracts: &[ContractEntry]) -> TestOutcome {
         let changed: Vec<&Arc<ContractBinding>> = bindings(mutant)
             .zip(bindings(&self.pipeline))
             .filter(|(new, old)| new != old)
@@ -114,7 +114,7 @@ impl TestCase {
             }
         };
 
-        case.map_or_else(Outcome::from, |case| case.run(mutant))
+        case.map_or_else(TestOutcome::from, |case| case.run(mutant))
     }
 
     fn is_synthetic(&self) -> bool {

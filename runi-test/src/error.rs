@@ -2,7 +2,7 @@
 
 use crate::capture::CaptureError;
 use crate::golden::GoldenProblem;
-use crate::report::Outcome;
+use crate::report::TestOutcome;
 use crate::synthetic;
 use crate::table::TableError;
 use arrow::error::ArrowError;
@@ -13,7 +13,7 @@ use runi_model::diagnostics::goldens::{REPEATED_KEY, UNREADABLE};
 use runi_model::diagnostics::names::UNKNOWN_COLUMN;
 
 /// Why a test could not be prepared, run or compared. A test that runs and produces the wrong rows
-/// is not an error, but [`Outcome::Failed`].
+/// is not an error, but [`TestOutcome::Failed`].
 #[derive(Debug, thiserror::Error)]
 pub enum TestError {
     #[error("the step has errors with these columns and arguments: {errors}")]
@@ -96,7 +96,7 @@ pub enum TestError {
     Io(#[from] std::io::Error),
 }
 
-impl From<TestError> for Outcome {
+impl From<TestError> for TestOutcome {
     fn from(error: TestError) -> Self {
         Self::Broken {
             message: error.to_string(),

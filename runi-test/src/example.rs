@@ -5,7 +5,7 @@ use crate::case::{TestCase, TestExpectation};
 use crate::diff::{ComparedColumns, TableDiff, compare, compare_in_mode};
 use crate::error::TestError;
 use crate::fill::{ExampleSource, fill};
-use crate::report::Outcome;
+use crate::report::TestOutcome;
 use crate::table::TestTable;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use arrow::datatypes::{
@@ -22,7 +22,7 @@ use runi_lang::check::{
 use runi_lang::workspace::{Environment, Herd};
 use runi_model::contract::{Contract, Field, Sensitivity};
 use runi_model::diagnostic::TextRange;
-use runi_model::ir::{ContractBinding, GoldenMode, Location, Pipeline};
+use runi_model::ir::{ContractBinding, DataLocation, GoldenMode, Pipeline};
 use runi_model::sql::SqlEngine;
 use runi_model::text::quoted;
 use runi_model::types::DataType;
@@ -104,7 +104,7 @@ fn case_with_rows(
         std::fs::write(inputs.root.join(&file), source.table.to_input())?;
         inputs.locations.insert(
             (*name).to_owned(),
-            Location::new(file, TestTable::input_format()),
+            DataLocation::new(file, TestTable::input_format()),
         );
     }
     Ok(TestCase {
@@ -241,7 +241,10 @@ fn step_inputs(
 }
 
 /// Compares each expected table with its sink. A table needs no name if there is only one sink.
-pub(crate) fn judge(example: &ExamplesBlock, captured: &CapturedRun) -> Result<Outcome, TestError> {
+pub(crate) fn judge(
+    example: &ExamplesBlock,
+    captured: &CapturedRun,
+) -> Result<TestOutcome, TestError> {
     let sinks: Vec<&str> = captured
         .sinks
         .keys()
@@ -293,14 +296,14 @@ pub(crate) fn judge(example: &ExamplesBlock, captured: &CapturedRun) -> Result<O
     }
 
     if differences.is_empty() {
-        return Ok(Outcome::Passed);
+        return Ok(TestOutcome::Passed);
     }
     let quarantined = if lacks_rows {
         captured.quarantined()
     } else {
         Vec::new()
     };
-    Ok(Outcome::Failed {
+    Ok(TestOutcome::Failed {
         differences,
         quarantined,
     })

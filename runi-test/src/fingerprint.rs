@@ -5,11 +5,11 @@
 
 use crate::example::table_parameters;
 use crate::properties::DeclaredIntent;
-use crate::suite::{Definition, Suite, Test};
+use crate::suite::{SuiteTest, TestDefinition, TestSuite};
 use crate::synthetic::ingredients;
 use runi_lang::ast::StepDef;
 use runi_lang::check::WorkspaceLookup;
-use runi_lang::workspace::files::Stat;
+use runi_lang::workspace::files::FileStat;
 use runi_lang::workspace::{FileTree, Workspace, plugin};
 use runi_model::diagnostic::TextRange;
 use runi_model::glob::is_glob;
@@ -29,9 +29,9 @@ const SETTLED: Duration = Duration::from_millis(50);
 
 /// Two tests with the same fingerprint have the same outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Fingerprint([u8; 32]);
+pub struct TestFingerprint([u8; 32]);
 
-impl Fingerprint {
+impl TestFingerprint {
     /// That of a clause or a rule: the words of its lines, and the name of the step or the contract that has it.
     pub(crate) fn of_part(owner: &str, text: &str, bytes: &Range<usize>) -> Self {
         let start = text
@@ -70,7 +70,7 @@ impl Fingerprint {
         ))
     }
 
-    /// That of the sizes and times of what [`Test::data`] names. It is much cheaper than reading the files. `None` if it is in doubt.
+    /// That of the sizes and times of what [`SuiteTest::data`] names. It is much cheaper than reading the files. `None` if it is in doubt.
     #[must_use]
     pub fn of_times(workspace: &Workspace, path: &str) -> Option<Self> {
         let settled = SystemTime::now()
@@ -78,7 +78,7 @@ impl Fingerprint {
             .ok()?
             .saturating_sub(SETTLED)
             .as_nanos();
-        let times = |_: &str, stat: Stat| {
+        let times = |_: &str, stat: FileStat| {
             (1..settled)
                 .contains(&u128::from(stat.modified_ns))
                 .then(|| format!("{stat:?}"))
@@ -89,11 +89,11 @@ impl Fingerprint {
     }
 }
 
-impl Test<'_> {
+impl SuiteTest<'_> {
     /// The files, directories and globs that it reads.
     #[must_use]
     pub fn data(&self) -> Vec<&str> {
-        if let Definition::Golden(pipeline, golden) = &self.definition {
+        if let TestDefinition::Golden(pipeline, golden) = &self.definition {
             paths(pipeline, golden).collect()
         } else {
             Vec::new()
@@ -101,10 +101,10 @@ impl Test<'_> {
     }
 }
 
-impl Suite<'_> {
+impl TestSuite<'_> {
     /// The fingerprint of each test. `None` if it is in doubt. Data is read from the files of the workspace, which may be those of a commit.
     #[must_use]
-    pub fn fingerprints(&self, tests: &[Test<'_>]) -> Vec<Option<Fingerprint>> {
+    pub fn fingerprints(&self, tests: &[SuiteTest<'_>]) -> Vec<Option<TestFingerprint>> {
         let settings = self.workspace.text(MANIFEST);
         // Many tests have the same scenario, and the same files.
         let mut scenarios: BTreeMap<String, Option<String>> = BTreeMap::new();
@@ -114,7 +114,7 @@ impl Suite<'_> {
             ingredients(pipeline, synthetic, &contracts)
         };
 
-        let fingerprint = |test: &Test<'_>| {
+        let fingerprint = |test: &SuiteTest<'_>| {
             let mut scenario = |pipeline: &Pipeline| {
                 scenarios
                     .entry(pipeline.slug.clone())
@@ -123,25 +123,25 @@ impl Suite<'_> {
             };
             let text = self.workspace.text(&test.path)?;
             let parts = match &test.definition {
-                Definition::ScenarioExample(pipeline, example) => {
+                TestDefinition::ScenarioExample(pipeline, example) => {
                     json!([scenario(pipeline)?, part(&text, example.range)?])
                 }
-                Definition::StepExample(step, example) => {
+                TestDefinition::StepExample(step, example) => {
                     json!([self.step(step, &text)?, part(&text, example.range)?])
                 }
-                Definition::Synthetic(pipeline, synthetic) => {
+                TestDefinition::Synthetic(pipeline, synthetic) => {
                     json!([scenario(pipeline)?, generated(pipeline, synthetic)])
                 }
                 // Their rows depend only on the settings and on the scenario, which has the contracts of its sources. They follow no
                 // reference to another contract.
-                Definition::Properties(pipeline, settings) => {
+                TestDefinition::Properties(pipeline, settings) => {
                     json!([
                         scenario(pipeline)?,
                         DeclaredIntent::of(self, pipeline),
                         settings
                     ])
                 }
-                Definition::Golden(pipeline, golden) => {
+                TestDefinition::Golden(pipeline, golden) => {
                     let data = |path: &str| {
                         files
                             .entry(path.to_owned())
@@ -162,7 +162,7 @@ impl Suite<'_> {
                 }
             };
 
-            Some(Fingerprint(
+            Some(TestFingerprint(
                 *blake3::hash(
                     json!([test.name, test.path, settings.as_deref(), parts])
                         .to_string()
@@ -202,7 +202,7 @@ impl Suite<'_> {
     fn data(&self, path: &str) -> Option<String> {
         let tree = self.workspace.tree().as_ref();
         // A large file or a link is known by its size and its time. A commit has no times, so there it counts as changed.
-        let content = |path: &str, stat: Stat| {
+        let content = |path: &str, stat: FileStat| {
             Some(tree.read(path).map_or_else(
                 |_| format!("{stat:?}"),
                 |bytes| blake3::hash(&bytes).to_string(),
@@ -280,7 +280,7 @@ fn paths<'p>(pipeline: &'p Pipeline, golden: &'p GoldenNode) -> impl Iterator<It
 fn digest(
     tree: &dyn FileTree,
     start: String,
-    of_file: impl Fn(&str, Stat) -> Option<String>,
+    of_file: impl Fn(&str, FileStat) -> Option<String>,
 ) -> Option<blake3::Hash> {
     let mut hasher = blake3::Hasher::new();
     let mut open = vec![start];

@@ -7,13 +7,13 @@ mod update;
 
 pub(crate) use before::InitialRows;
 pub use problem::GoldenProblem;
-pub use update::Updates;
+pub use update::GoldenUpdates;
 
 use crate::capture::{CapturedRun, TestInputs};
 use crate::case::{TestCase, TestExpectation};
 use crate::diff::{ComparedColumns, TableDiff, canonical_texts, compare_in_mode};
 use crate::error::TestError;
-use crate::report::{Outcome, row_text};
+use crate::report::{TestOutcome, row_text};
 use crate::synthetic::ExpectedRejections;
 use crate::table::{TableError, TestRow, TestTable, extension};
 use arrow::array::RecordBatch;
@@ -22,7 +22,8 @@ use output::{GoldenOutput, output};
 use runi_formats::shapes::detect_text;
 use runi_model::diagnostics::goldens::{EMPTY, MISSING, OTHER_SCHEMA, REPEATED_KEY, UNREADABLE};
 use runi_model::ir::{
-    Compression, Csv, Format, GoldenMode, GoldenNode, Location, Pipeline, SinkNode,
+    Compression, CsvDialect, DataLocation, GoldenMode, GoldenNode, Pipeline, SinkNode,
+    StorageFormat,
 };
 use runi_model::text::plural;
 use std::collections::HashSet;
@@ -75,7 +76,7 @@ pub(crate) fn judge(
     golden: &GoldenNode,
     captured: &CapturedRun,
     root: &Path,
-) -> Result<Outcome, TestError> {
+) -> Result<TestOutcome, TestError> {
     let GoldenOutput {
         rows,
         mut key,
@@ -130,7 +131,7 @@ pub(crate) fn judge(
     }
 
     if diff.is_empty() {
-        return Ok(Outcome::Passed);
+        return Ok(TestOutcome::Passed);
     }
 
     diff.output = Some(actual()?);
@@ -141,7 +142,7 @@ pub(crate) fn judge(
     } else {
         Vec::new()
     };
-    Ok(Outcome::Failed {
+    Ok(TestOutcome::Failed {
         differences: vec![(golden.sink.clone(), diff)],
         quarantined,
     })
@@ -304,31 +305,33 @@ fn is_utf8(file: &Path) -> bool {
 }
 
 /// How the input of a golden is read: by its extension. A file in the format of the source is read with its settings.
-fn location(path: &str, declared: Option<&Location>) -> Result<Location, TestError> {
+fn location(path: &str, declared: Option<&DataLocation>) -> Result<DataLocation, TestError> {
     // The name of a file does not tell that it has fixed widths, or the format of a plugin.
     if let Some(declared) = declared.filter(|declared| {
-        matches!(declared.format, Format::FixedWidth(_) | Format::Plugin(_))
-            && declared.plugin_connector().is_none()
-            && Location::from_path(path).is_none()
+        matches!(
+            declared.format,
+            StorageFormat::FixedWidth(_) | StorageFormat::Plugin(_)
+        ) && declared.plugin_connector().is_none()
+            && DataLocation::from_path(path).is_none()
     }) {
-        return Ok(Location {
+        return Ok(DataLocation {
             path: path.to_owned(),
             ..declared.clone()
         });
     }
 
-    let mut found = Location::from_path(path).ok_or_else(|| TestError::UnsupportedInput {
+    let mut found = DataLocation::from_path(path).ok_or_else(|| TestError::UnsupportedInput {
         path: path.to_owned(),
     })?;
     if let (
-        Format::Csv(csv),
-        Some(Location {
-            format: Format::Csv(declared),
+        StorageFormat::Csv(csv),
+        Some(DataLocation {
+            format: StorageFormat::Csv(declared),
             ..
         }),
     ) = (&mut found.format, declared)
     {
-        *csv = Csv {
+        *csv = CsvDialect {
             compression: Compression::Auto,
             ..declared.clone()
         };
@@ -338,7 +341,7 @@ fn location(path: &str, declared: Option<&Location>) -> Result<Location, TestErr
         declared.filter(|declared| declared.format.name() == found.format.name())
     {
         found.shape.clone_from(&declared.shape);
-        if matches!(declared.format, Format::Spreadsheet(_)) {
+        if matches!(declared.format, StorageFormat::Spreadsheet(_)) {
             found.format = declared.format.clone();
         }
     }

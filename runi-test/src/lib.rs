@@ -1,7 +1,7 @@
 //! Runs the tests of a workspace: `Examples:` tables (unit tests), goldens (snapshot tests) and
 //! property tests on synthetic data.
 //!
-//! [`suite::Suite`] finds the tests. Each runs the real pipeline, except that its sources read the
+//! [`suite::TestSuite`] finds the tests. Each runs the real pipeline, except that its sources read the
 //! test's rows, its sinks are captured, and it writes no run log and sends no alerts.
 //!
 //! # Example
@@ -59,4 +59,4 @@ pub mod view;
 pub mod watch;
 
 pub use error::TestError;
-pub use golden::Updates;
+pub use golden::GoldenUpdates;

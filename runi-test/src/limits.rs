@@ -81,14 +81,14 @@ fn size(directory: &Path) -> u64 {
 pub(crate) fn read_output(path: &Path) -> Result<(SchemaRef, Vec<RecordBatch>), CaptureError> {
     let file = File::open(path).map_err(EngineError::io("read", path))?;
     let reader =
-        FileReader::try_new(file, None).map_err(EngineError::engine("reading a captured sink"))?;
+        FileReader::try_new(file, None).map_err(EngineError::context("reading a captured sink"))?;
     let restored = |batch: &RecordBatch| {
-        runi_io::json::restored_rows(batch).map_err(EngineError::engine("reading a captured sink"))
+        runi_io::json::restored_rows(batch).map_err(EngineError::context("reading a captured sink"))
     };
     let schema = restored(&RecordBatch::new_empty(reader.schema()))?.schema();
     let (mut batches, mut bytes, mut values) = (Vec::new(), 0, 0);
     for batch in reader {
-        let batch = batch.map_err(EngineError::engine("reading a captured sink"))?;
+        let batch = batch.map_err(EngineError::context("reading a captured sink"))?;
         bytes += batch.get_array_memory_size();
         values += batch.num_rows() * batch.num_columns();
         if bytes > MAX_BYTES || values > MAX_VALUES {

@@ -4,13 +4,13 @@ use std::str::FromStr;
 
 /// One of several parts, such as `2/3`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Partition {
+pub struct TestPartition {
     /// From 1.
     index: u32,
     count: u32,
 }
 
-impl Partition {
+impl TestPartition {
     /// Whether the thing with this name is in this part. This depends only on the name, so new tests do not move others.
     #[must_use]
     pub fn has(self, name: &str) -> bool {
@@ -19,7 +19,7 @@ impl Partition {
     }
 }
 
-impl FromStr for Partition {
+impl FromStr for TestPartition {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {

@@ -4,23 +4,28 @@ use runi_lang::ast::{ScenarioDef, StepDef, StepUse};
 use runi_lang::check::WorkspaceLookup;
 use runi_model::contract::Contract;
 use runi_model::ir::{
-    ContractBinding, Format, Location, Node, NodeId, NodeKind, Origin, Pipeline, Route, SinkColumn,
-    SinkNode, SourceNode, WriteMode,
+    ContractBinding, DataLocation, NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkColumn,
+    SinkNode, SourceNode, SourceOrigin, StorageFormat, WriteMode,
 };
 use runi_model::schema::Schema;
 use std::path::Path;
 use std::sync::Arc;
 
 /// A file or a table in a directory.
-pub(crate) fn location(directory: &Path, name: &str, format: Format) -> Location {
-    Location::new(
+pub(crate) fn location(directory: &Path, name: &str, format: StorageFormat) -> DataLocation {
+    DataLocation::new(
         directory.join(name).to_string_lossy().replace('\\', "/"),
         format,
     )
 }
 
 /// The first node of a pipeline. It reads all rows.
-pub(crate) fn source(name: &str, location: Location, contract: Contract, origin: Origin) -> Node {
+pub(crate) fn source(
+    name: &str,
+    location: DataLocation,
+    contract: Contract,
+    origin: SourceOrigin,
+) -> PipelineNode {
     let schema = contract.schema();
     let contract = Some(Arc::new(ContractBinding {
         hash: contract.hash(),
@@ -33,7 +38,7 @@ pub(crate) fn source(name: &str, location: Location, contract: Contract, origin:
         since: None,
         previous: false,
     });
-    Node {
+    PipelineNode {
         id: NodeId(0),
         name: name.to_owned(),
         schema,
@@ -48,13 +53,13 @@ pub(crate) fn source(name: &str, location: Location, contract: Contract, origin:
 pub(crate) fn sink(
     name: &str,
     input: NodeId,
-    location: Location,
+    location: DataLocation,
     columns: Vec<SinkColumn>,
 ) -> SinkNode {
     SinkNode {
         name: name.to_owned(),
         input,
-        route: Route::All,
+        route: RowRoute::All,
         location,
         mode: WriteMode::OVERWRITE,
         partition: Vec::new(),
@@ -63,7 +68,7 @@ pub(crate) fn sink(
         metadata: false,
         contract: None,
         columns,
-        origin: Origin::default(),
+        origin: SourceOrigin::default(),
     }
 }
 
@@ -81,7 +86,7 @@ pub(crate) fn sink_columns(schema: &Schema) -> Vec<SinkColumn> {
         .collect()
 }
 
-pub(crate) fn contract_of(node: &Node) -> Option<&Arc<ContractBinding>> {
+pub(crate) fn contract_of(node: &PipelineNode) -> Option<&Arc<ContractBinding>> {
     if let NodeKind::Source(source) = &node.kind {
         source.contract.as_ref()
     } else {
@@ -89,7 +94,7 @@ pub(crate) fn contract_of(node: &Node) -> Option<&Arc<ContractBinding>> {
     }
 }
 
-pub(crate) fn contract_of_mut(node: &mut Node) -> Option<&mut Arc<ContractBinding>> {
+pub(crate) fn contract_of_mut(node: &mut PipelineNode) -> Option<&mut Arc<ContractBinding>> {
     if let NodeKind::Source(source) = &mut node.kind {
         source.contract.as_mut()
     } else {
@@ -115,7 +120,7 @@ pub(crate) fn contracts_mut(pipeline: &mut Pipeline) -> impl Iterator<Item = &mu
 pub(crate) fn readers<'p>(
     pipeline: &'p Pipeline,
     sink: &'p SinkNode,
-) -> impl Iterator<Item = &'p Node> {
+) -> impl Iterator<Item = &'p PipelineNode> {
     pipeline
         .sources()
         .filter(|(_, source)| source.previous && source.location.path == sink.location.path)

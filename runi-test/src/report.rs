@@ -26,12 +26,12 @@ pub struct TestResult {
     pub name: String,
     /// `path:line`.
     pub place: String,
-    pub outcome: Outcome,
+    pub outcome: TestOutcome,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "lowercase", tag = "status")]
-pub enum Outcome {
+pub enum TestOutcome {
     Passed,
     /// The golden was overwritten.
     Updated,
@@ -77,14 +77,14 @@ impl TestResult {
     pub fn is_ok(&self) -> bool {
         matches!(
             self.outcome,
-            Outcome::Passed | Outcome::Updated | Outcome::Held { .. }
+            TestOutcome::Passed | TestOutcome::Updated | TestOutcome::Held { .. }
         )
     }
 
     /// Whether it is a golden whose file an update would write.
     #[must_use]
     pub fn is_pending(&self) -> bool {
-        self.kind == "golden" && matches!(self.outcome, Outcome::Failed { .. })
+        self.kind == "golden" && matches!(self.outcome, TestOutcome::Failed { .. })
     }
 
     /// One line, then the first differences.
@@ -101,19 +101,19 @@ impl TestResult {
 
     fn text(&self, shown: usize) -> String {
         let status = match self.outcome {
-            Outcome::Passed | Outcome::Held { .. } => "ok",
-            Outcome::Updated => "updated",
-            Outcome::Failed { .. } | Outcome::Violated { .. } => "FAILED",
-            Outcome::Broken { .. } => "BROKEN",
+            TestOutcome::Passed | TestOutcome::Held { .. } => "ok",
+            TestOutcome::Updated => "updated",
+            TestOutcome::Failed { .. } | TestOutcome::Violated { .. } => "FAILED",
+            TestOutcome::Broken { .. } => "BROKEN",
         };
 
         let mut out = format!("{status:>8} {} {} ({})\n", self.kind, self.name, self.place);
         match &self.outcome {
-            Outcome::Passed | Outcome::Updated => {}
-            Outcome::Held { notes } => write_findings(&mut out, &[], notes),
-            Outcome::Violated { findings, notes } => write_findings(&mut out, findings, notes),
-            Outcome::Broken { message } => line(&mut out, format_args!("         {message}")),
-            Outcome::Failed {
+            TestOutcome::Passed | TestOutcome::Updated => {}
+            TestOutcome::Held { notes } => write_findings(&mut out, &[], notes),
+            TestOutcome::Violated { findings, notes } => write_findings(&mut out, findings, notes),
+            TestOutcome::Broken { message } => line(&mut out, format_args!("         {message}")),
+            TestOutcome::Failed {
                 differences,
                 quarantined,
             } => {

@@ -4,8 +4,8 @@ use arrow::datatypes::SchemaRef;
 use runi_engine::EngineError;
 use runi_engine::rules::ContractRules;
 use runi_io::source::contract_schema;
-use runi_model::contract::{Contract, Key};
-use runi_model::sql::Bindings;
+use runi_model::contract::{Contract, UniqueKey};
+use runi_model::sql::SqlBindings;
 use runi_sql::{DataFusionEngine, RunClock};
 
 /// The rules as the engine checks them, and the columns that they expect.
@@ -15,7 +15,7 @@ pub(crate) fn compile_rules(
 ) -> Result<(SchemaRef, ContractRules), EngineError> {
     let schema = contract_schema(contract);
     let rules = ContractRules::compile(contract, &schema, &mut |sql| {
-        Ok(DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock)?)
+        Ok(DataFusionEngine::shared().compile(sql, &schema, &SqlBindings::new(), clock)?)
     })?;
     Ok((schema, rules))
 }
@@ -36,7 +36,7 @@ pub(crate) fn explicit(contract: &Contract) -> Contract {
 }
 
 /// The name of a key in the quarantine.
-pub(crate) fn key_name(key: &Key) -> String {
+pub(crate) fn key_name(key: &UniqueKey) -> String {
     format!(
         "{}:{}",
         if key.primary { "key" } else { "unique" },

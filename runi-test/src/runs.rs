@@ -1,8 +1,8 @@
 //! Runs tests in parallel, and repeats them to find flakes.
 
 use crate::case::TestCase;
-use crate::report::{Outcome, TestResult};
-use crate::suite::{Definition, Suite, Test};
+use crate::report::{TestOutcome, TestResult};
+use crate::suite::{SuiteTest, TestDefinition, TestSuite};
 use crate::{parallel, synthetic};
 use serde::Serialize;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ const RETRY_BUDGET: Duration = Duration::from_secs(10);
 
 /// How often each test runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Repeat {
+pub enum RepeatPolicy {
     /// A test that fails runs again, to find out whether it always fails.
     Failures,
     Times(u32),
@@ -64,10 +64,10 @@ impl TestRuns {
     }
 }
 
-impl Suite<'_> {
+impl TestSuite<'_> {
     /// Runs tests in parallel. The results have the order of `tests`.
     #[must_use]
-    pub fn run_all(&self, tests: &[Test<'_>], repeat: Repeat) -> Vec<TestRuns> {
+    pub fn run_all(&self, tests: &[SuiteTest<'_>], repeat: RepeatPolicy) -> Vec<TestRuns> {
         // The workspace belongs to this thread.
         let cases = tests.iter().map(|test| (test, self.case(test)));
         let mut all: Vec<TestRuns> = parallel::map(cases, |(test, case)| match case {
@@ -76,7 +76,7 @@ impl Suite<'_> {
         });
         // Properties run without the workspace, so they do not know where a contract is written.
         for (test, runs) in tests.iter().zip(&mut all) {
-            if let (Definition::Properties(pipeline, _), Outcome::Broken { message }) =
+            if let (TestDefinition::Properties(pipeline, _), TestOutcome::Broken { message }) =
                 (&test.definition, &mut runs.result.outcome)
                 && let Some(placed) = synthetic::obstacle(pipeline, self.workspace)
                 && placed.split(':').next() == message.split(':').next()
@@ -88,18 +88,20 @@ impl Suite<'_> {
     }
 }
 
-fn run(test: &Test<'_>, case: &TestCase, repeat: Repeat) -> TestRuns {
+fn run(test: &SuiteTest<'_>, case: &TestCase, repeat: RepeatPolicy) -> TestRuns {
     let start = Instant::now();
     let attempt = || test.result(case.run(&case.pipeline));
     let mut all = TestRuns::once(attempt(), Duration::ZERO);
 
     while match repeat {
         // A finding has been repeated many times while its rows were shrunk.
-        Repeat::Failures if matches!(all.result.outcome, Outcome::Violated { .. }) => false,
-        Repeat::Failures => {
+        RepeatPolicy::Failures if matches!(all.result.outcome, TestOutcome::Violated { .. }) => {
+            false
+        }
+        RepeatPolicy::Failures => {
             all.failures == all.runs && all.runs < TRIES && start.elapsed() < RETRY_BUDGET
         }
-        Repeat::Times(times) => all.runs < times,
+        RepeatPolicy::Times(times) => all.runs < times,
     } {
         let result = attempt();
         all.runs += 1;

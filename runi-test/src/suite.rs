@@ -3,9 +3,9 @@
 use crate::capture::TestInputs;
 use crate::case::{TestCase, TestExpectation};
 use crate::error::TestError;
-use crate::properties::{DeclaredIntent, Settings};
-use crate::report::{Outcome, TestResult};
-use crate::runs::Repeat;
+use crate::properties::{DeclaredIntent, PropertySettings};
+use crate::report::{TestOutcome, TestResult};
+use crate::runs::RepeatPolicy;
 use crate::{example, golden, synthetic};
 use runi_lang::ast::{ExamplesBlock, StepDef};
 use runi_lang::check::{ScenarioFacts, WorkspaceLookup};
@@ -21,11 +21,11 @@ use std::path::Path;
 
 /// The tests to run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Selection {
+pub struct TestSelection {
     /// The scenarios and steps whose tests run. `None` for all.
     selected: Option<SelectedSlugs>,
     /// `None` if the properties of the scenarios are not checked.
-    properties: Option<Settings>,
+    properties: Option<PropertySettings>,
 }
 
 /// Slugs.
@@ -35,7 +35,7 @@ struct SelectedSlugs {
     steps: BTreeSet<String>,
 }
 
-impl Selection {
+impl TestSelection {
     /// Selects the tests of steps with these names (or slugs), and of scenarios that match them as selectors. Without names, selects all.
     ///
     /// # Errors
@@ -95,7 +95,7 @@ impl Selection {
 
     /// With settings, each selected scenario has one more test, which checks its properties.
     #[must_use]
-    pub fn with_properties(self, properties: Option<Settings>) -> Self {
+    pub fn with_properties(self, properties: Option<PropertySettings>) -> Self {
         Self { properties, ..self }
     }
 
@@ -116,27 +116,27 @@ impl Selection {
 
 /// A golden, an example, the test of `@synthetic`, or the properties of a scenario.
 #[derive(Debug, Clone)]
-pub struct Test<'a> {
+pub struct SuiteTest<'a> {
     /// The scenario's slug or the step's name, then the golden's file or the example's title.
     pub name: String,
     /// The feature file, relative to the workspace.
     pub path: String,
     pub line: usize,
-    pub definition: Definition<'a>,
+    pub definition: TestDefinition<'a>,
 }
 
-impl Test<'_> {
+impl SuiteTest<'_> {
     pub(crate) fn place(&self) -> String {
         format!("{}:{}", self.path, self.line)
     }
 
-    pub(crate) fn result(&self, outcome: Outcome) -> TestResult {
+    pub(crate) fn result(&self, outcome: TestOutcome) -> TestResult {
         TestResult {
             kind: match self.definition {
-                Definition::Golden(..) => "golden",
-                Definition::Synthetic(..) => "synthetic",
-                Definition::ScenarioExample(..) | Definition::StepExample(..) => "example",
-                Definition::Properties(..) => "properties",
+                TestDefinition::Golden(..) => "golden",
+                TestDefinition::Synthetic(..) => "synthetic",
+                TestDefinition::ScenarioExample(..) | TestDefinition::StepExample(..) => "example",
+                TestDefinition::Properties(..) => "properties",
             },
             name: self.name.clone(),
             place: self.place(),
@@ -146,17 +146,17 @@ impl Test<'_> {
 }
 
 #[derive(Debug, Clone)]
-pub enum Definition<'a> {
+pub enum TestDefinition<'a> {
     Golden(&'a Pipeline, &'a GoldenNode),
     Synthetic(&'a Pipeline, &'a SyntheticNode),
     ScenarioExample(&'a Pipeline, ExamplesBlock),
     StepExample(Box<StepDef>, ExamplesBlock),
-    Properties(&'a Pipeline, Settings),
+    Properties(&'a Pipeline, PropertySettings),
 }
 
 /// The tests of a checked workspace.
 #[derive(Clone, Copy)]
-pub struct Suite<'a> {
+pub struct TestSuite<'a> {
     pub workspace: &'a Workspace,
     /// The pipelines of all its scenarios.
     pub pipelines: &'a [Pipeline],
@@ -164,10 +164,10 @@ pub struct Suite<'a> {
     pub root: &'a Path,
 }
 
-impl<'a> Suite<'a> {
+impl<'a> TestSuite<'a> {
     /// The selected tests, in the order of their files.
     #[must_use]
-    pub fn tests(&self, selection: &Selection) -> Vec<Test<'a>> {
+    pub fn tests(&self, selection: &TestSelection) -> Vec<SuiteTest<'a>> {
         self.tests_in(selection, self.workspace.paths())
     }
 
@@ -175,9 +175,9 @@ impl<'a> Suite<'a> {
     #[must_use]
     pub fn tests_in<'p>(
         &self,
-        selection: &Selection,
+        selection: &TestSelection,
         paths: impl Iterator<Item = &'p str>,
-    ) -> Vec<Test<'a>> {
+    ) -> Vec<SuiteTest<'a>> {
         let mut tests = Vec::new();
         let lookup = self.workspace.lookup();
         for path in paths.filter(|path| path.ends_with(".dsl")) {
@@ -187,7 +187,7 @@ impl<'a> Suite<'a> {
             };
 
             let lines = LineIndex::new(&text);
-            let example_test = |owner: &str, example: &ExamplesBlock, definition| Test {
+            let example_test = |owner: &str, example: &ExamplesBlock, definition| SuiteTest {
                 name: format!("{owner}: {}", example.title.value),
                 path: path.to_owned(),
                 line: lines.position(example.range.start()).line,
@@ -203,7 +203,7 @@ impl<'a> Suite<'a> {
                     tests.push(example_test(
                         &step.name.value,
                         example,
-                        Definition::StepExample(Box::new(step.clone()), example.clone()),
+                        TestDefinition::StepExample(Box::new(step.clone()), example.clone()),
                     ));
                 }
             }
@@ -222,26 +222,26 @@ impl<'a> Suite<'a> {
                     tests.push(example_test(
                         &slug,
                         example,
-                        Definition::ScenarioExample(pipeline, example.clone()),
+                        TestDefinition::ScenarioExample(pipeline, example.clone()),
                     ));
                 }
-                tests.extend(pipeline.synthetic.iter().map(|synthetic| Test {
+                tests.extend(pipeline.synthetic.iter().map(|synthetic| SuiteTest {
                     name: format!("{slug}: each violating row is quarantined by its rule"),
                     path: synthetic.origin.path.clone(),
                     line: synthetic.origin.line as usize,
-                    definition: Definition::Synthetic(pipeline, synthetic),
+                    definition: TestDefinition::Synthetic(pipeline, synthetic),
                 }));
-                tests.extend(pipeline.goldens.iter().map(|golden| Test {
+                tests.extend(pipeline.goldens.iter().map(|golden| SuiteTest {
                     name: format!("{slug} → {}", golden.output),
                     path: golden.origin.path.clone(),
                     line: golden.origin.line as usize,
-                    definition: Definition::Golden(pipeline, golden),
+                    definition: TestDefinition::Golden(pipeline, golden),
                 }));
-                tests.extend(selection.properties.map(|settings| Test {
+                tests.extend(selection.properties.map(|settings| SuiteTest {
                     name: slug.clone(),
                     path: path.to_owned(),
                     line: pipeline.origin.line as usize,
-                    definition: Definition::Properties(pipeline, settings),
+                    definition: TestDefinition::Properties(pipeline, settings),
                 }));
             }
         }
@@ -253,15 +253,15 @@ impl<'a> Suite<'a> {
     ///
     /// # Errors
     /// The message says why the test cannot run.
-    pub fn case(&self, test: &Test<'_>) -> Result<TestCase, TestError> {
+    pub fn case(&self, test: &SuiteTest<'_>) -> Result<TestCase, TestError> {
         match &test.definition {
-            Definition::Golden(pipeline, golden) => {
+            TestDefinition::Golden(pipeline, golden) => {
                 let generated = pipeline
                     .synthetic_for(golden)
                     .map(|synthetic| synthetic::inputs(pipeline, synthetic, self.workspace));
                 golden::case(pipeline, golden, generated.transpose()?, self.root)
             }
-            Definition::Synthetic(pipeline, synthetic) => {
+            TestDefinition::Synthetic(pipeline, synthetic) => {
                 let (inputs, rejected) = synthetic::inputs(pipeline, synthetic, self.workspace)?;
                 Ok(TestCase {
                     pipeline: (*pipeline).clone(),
@@ -269,17 +269,17 @@ impl<'a> Suite<'a> {
                     expected: TestExpectation::Rejected(rejected),
                 })
             }
-            Definition::ScenarioExample(pipeline, example) => {
+            TestDefinition::ScenarioExample(pipeline, example) => {
                 example::scenario_case(pipeline, example)
             }
-            Definition::StepExample(step, example) => example::step_case(
+            TestDefinition::StepExample(step, example) => example::step_case(
                 &test.path,
                 step,
                 example,
                 &self.workspace.lookup(),
                 self.engine,
             ),
-            Definition::Properties(pipeline, settings) => Ok(TestCase {
+            TestDefinition::Properties(pipeline, settings) => Ok(TestCase {
                 pipeline: (*pipeline).clone(),
                 inputs: TestInputs::temporary()?,
                 expected: TestExpectation::Properties(
@@ -291,17 +291,17 @@ impl<'a> Suite<'a> {
     }
 
     #[must_use]
-    pub fn run_test(&self, test: &Test<'_>) -> TestResult {
+    pub fn run_test(&self, test: &SuiteTest<'_>) -> TestResult {
         test.result(
             self.case(test)
-                .map_or_else(Outcome::from, |case| case.run(&case.pipeline)),
+                .map_or_else(TestOutcome::from, |case| case.run(&case.pipeline)),
         )
     }
 
     /// Runs the selected tests, each once.
     #[must_use]
-    pub fn run(&self, selection: &Selection) -> Vec<TestResult> {
-        self.run_all(&self.tests(selection), Repeat::Times(1))
+    pub fn run(&self, selection: &TestSelection) -> Vec<TestResult> {
+        self.run_all(&self.tests(selection), RepeatPolicy::Times(1))
             .into_iter()
             .map(|runs| runs.result)
             .collect()

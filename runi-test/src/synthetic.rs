@@ -3,9 +3,9 @@
 use crate::capture::{CapturedRun, INVALID, TestInputs};
 use crate::diff::compare;
 use crate::error::TestError;
-use crate::report::{Outcome, QuarantinedRow};
+use crate::report::{QuarantinedRow, TestOutcome};
 use crate::rules::compile_rules;
-use crate::synth::{Generator, Options, SynthError, SyntheticViolation, Violations};
+use crate::synth::{RowGenerator, SynthError, SynthOptions, SyntheticViolation, ViolatingRows};
 use crate::table::TestTable;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StringArray, UInt64Array};
 use arrow::compute::filter_record_batch;
@@ -17,7 +17,7 @@ use runi_lang::workspace::Workspace;
 use runi_model::contract::{Contract, OnFail};
 use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::synth::TOO_FEW_VALUES;
-use runi_model::ir::{Format, Location, Pipeline, SyntheticNode};
+use runi_model::ir::{DataLocation, Pipeline, StorageFormat, SyntheticNode};
 use runi_model::record::StageRecord;
 use runi_sql::RunClock;
 use serde_json::{Value, json};
@@ -61,7 +61,7 @@ pub(crate) fn generate(
     synthetic: &SyntheticNode,
     contracts: &[ContractEntry],
 ) -> Result<(TestInputs, ExpectedRejections), SynthError> {
-    let mut options = Options::new(synthetic.rows, synthetic.seed);
+    let mut options = SynthOptions::new(synthetic.rows, synthetic.seed);
     options.rows_of = sources(pipeline)
         .map(|(_, contract)| (contract.name.clone(), synthetic.rows))
         .collect();
@@ -77,7 +77,7 @@ pub(crate) fn generate(
             options.rows_of.insert(contract.name.clone(), valid);
             inputs
                 .locations
-                .insert(name.clone(), Location::new(file, Format::Arrow));
+                .insert(name.clone(), DataLocation::new(file, StorageFormat::Arrow));
             rejected.push((name.clone(), violations));
         }
 
@@ -89,9 +89,9 @@ pub(crate) fn generate(
 
 /// Why the contract of a source has not even one row, with the location of the reason.
 pub(crate) fn obstacle(pipeline: &Pipeline, workspace: &Workspace) -> Option<String> {
-    let (contracts, options) = (workspace.contracts(), Options::new(1, 0));
+    let (contracts, options) = (workspace.contracts(), SynthOptions::new(1, 0));
     let error = sources(pipeline).find_map(|(_, contract)| {
-        Generator::new(&contract.name, &contracts, &options)
+        RowGenerator::new(&contract.name, &contracts, &options)
             .and_then(|rows| rows.batch(0..1))
             .err()
     });
@@ -104,10 +104,10 @@ fn locate_error(error: SynthError, workspace: &Workspace) -> TestError {
         SynthError::Contract(problem) => {
             let problem = workspace.resolve(*problem);
             let (path, text) = (
-                &problem.place.path,
-                workspace.text(&problem.place.path).unwrap_or_default(),
+                &problem.span.path,
+                workspace.text(&problem.span.path).unwrap_or_default(),
             );
-            let line = problem.place.text_range().map_or(1, |range| {
+            let line = problem.span.text_range().map_or(1, |range| {
                 LineIndex::new(&text).position(range.start()).line
             });
             TestError::UnsatisfiableContract {
@@ -120,11 +120,11 @@ fn locate_error(error: SynthError, workspace: &Workspace) -> TestError {
     }
 }
 
-/// Returns the number of valid rows, which is at most that in [`Options::rows_of`], and the rows after them that break a rule.
+/// Returns the number of valid rows, which is at most that in [`SynthOptions::rows_of`], and the rows after them that break a rule.
 fn write(
     contract: &Contract,
     contracts: &[ContractEntry],
-    options: &Options,
+    options: &SynthOptions,
     path: &Path,
 ) -> Result<(u64, Vec<SyntheticViolation>), SynthError> {
     let (rules, rows) = (
@@ -136,18 +136,21 @@ fn write(
             .unwrap_or(options.rows),
     );
     // Each rule takes at most two rows. Keys need values for them, too.
-    let all = Options {
+    let all = SynthOptions {
         rows: rows + 2 * rules.len() as u64,
         ..options.clone()
     };
     let fewer;
-    let (options, generator) = match Generator::new(&contract.name, contracts, &all) {
+    let (options, generator) = match RowGenerator::new(&contract.name, contracts, &all) {
         Err(error) if lacks_values(&error) => {
-            fewer = Options {
+            fewer = SynthOptions {
                 rows: most_rows(&contract.name, contracts, &all)?,
                 ..all.clone()
             };
-            (&fewer, Generator::new(&contract.name, contracts, &fewer)?)
+            (
+                &fewer,
+                RowGenerator::new(&contract.name, contracts, &fewer)?,
+            )
         }
         generator => (&all, generator?),
     };
@@ -165,21 +168,21 @@ fn write(
     let file = File::create(path).map_err(EngineError::io("write", path))?;
     let (mut writer, mut bytes) = (
         FileWriter::try_new_buffered(file, &generator.schema())
-            .map_err(EngineError::engine(WRITE))?,
+            .map_err(EngineError::context(WRITE))?,
         0,
     );
     generator.stream(valid, |batch| {
         bytes += batch.get_array_memory_size();
         if bytes > MAX_BYTES {
-            return Err(EngineError::Engine {
+            return Err(EngineError::Other {
                 context: WRITE.to_owned(),
                 message: "they are too large; use fewer `rows=`".to_owned(),
             });
         }
-        writer.write(batch).map_err(EngineError::engine(WRITE))
+        writer.write(batch).map_err(EngineError::context(WRITE))
     })?;
     let mut expected = Vec::new();
-    if let Some(Violations {
+    if let Some(ViolatingRows {
         rows,
         expected: all,
         ..
@@ -203,16 +206,16 @@ fn write(
         }
         filter_record_batch(&rows, &BooleanArray::from(kept))
             .and_then(|rows| writer.write(&rows))
-            .map_err(EngineError::engine(WRITE))?;
+            .map_err(EngineError::context(WRITE))?;
     }
-    writer.finish().map_err(EngineError::engine(WRITE))?;
+    writer.finish().map_err(EngineError::context(WRITE))?;
     Ok((valid, expected))
 }
 
 /// The name of each rule that a row can break, and whether this sets the row aside. Other rules only warn, or end the run.
 fn quarantining_rules(
     contract: &Contract,
-    options: &Options,
+    options: &SynthOptions,
 ) -> Result<Vec<(String, bool)>, EngineError> {
     let (_, rules) = compile_rules(contract, RunClock(options.now))?;
     // A reference is checked only if the scenario has a source with its target.
@@ -243,15 +246,15 @@ fn lacks_values(error: &SynthError) -> bool {
 fn most_rows(
     name: &str,
     contracts: &[ContractEntry],
-    options: &Options,
+    options: &SynthOptions,
 ) -> Result<u64, SynthError> {
     let (mut enough, mut too_many) = (1_u64, options.rows);
     while enough + 1 < too_many {
         let rows = enough.midpoint(too_many);
-        match Generator::new(
+        match RowGenerator::new(
             name,
             contracts,
-            &Options {
+            &SynthOptions {
                 rows,
                 ..options.clone()
             },
@@ -268,7 +271,7 @@ fn most_rows(
 pub(crate) fn judge(
     rejected: &ExpectedRejections,
     captured: &CapturedRun,
-) -> Result<Outcome, TestError> {
+) -> Result<TestOutcome, TestError> {
     let all = rejected.iter().flat_map(|(source, violations)| {
         violations.iter().map(move |violation| (source, violation))
     });
@@ -306,7 +309,7 @@ pub(crate) fn judge(
 
     let diff = compare(&expected, &actual.schema(), &[actual])?;
     if !diff.is_empty() {
-        return Ok(Outcome::Failed {
+        return Ok(TestOutcome::Failed {
             differences: vec![(INVALID.to_owned(), diff)],
             quarantined: Vec::new(),
         });
@@ -319,9 +322,9 @@ pub(crate) fn judge(
         .filter_map(|stage| dead_end(stage, captured))
         .collect();
     Ok(if notes.is_empty() {
-        Outcome::Passed
+        TestOutcome::Passed
     } else {
-        Outcome::Held { notes }
+        TestOutcome::Held { notes }
     })
 }
 

@@ -6,7 +6,7 @@ use arrow::datatypes::{DataType, Schema, SchemaRef};
 use runi_formats::plain;
 use runi_io::json::{has_json, is_json};
 use runi_model::diagnostics::goldens::UNREADABLE;
-use runi_model::ir::{Csv, Format};
+use runi_model::ir::{CsvDialect, StorageFormat};
 use runi_model::text::plural;
 use serde_json::Value;
 use std::collections::{BTreeSet, HashSet};
@@ -286,10 +286,10 @@ impl TestTable {
         self.to_csv(INPUT_NULL)
     }
 
-    pub(crate) fn input_format() -> Format {
-        Format::Csv(Csv {
+    pub(crate) fn input_format() -> StorageFormat {
+        StorageFormat::Csv(CsvDialect {
             nulls: vec![INPUT_NULL.to_owned()],
-            ..Csv::default()
+            ..CsvDialect::default()
         })
     }
 

@@ -12,8 +12,10 @@ use runi_engine::run::{RunOptions, run};
 use runi_io::StorageError;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::ir::{Format, Location, Node, NodeId, NodeKind, Pipeline, QueryNode};
-use runi_model::sql::{Bindings, quote_name};
+use runi_model::ir::{
+    DataLocation, NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, StorageFormat,
+};
+use runi_model::sql::{SqlBindings, quote_name};
 use runi_model::types::DataType;
 use std::fs::File;
 use std::io::Write;
@@ -32,14 +34,14 @@ const READS_OUTPUT: &str = "reads an output";
 /// The run fails, or the rows are too large.
 pub fn rows(
     pipeline: &Pipeline,
-    node: &Node,
+    node: &PipelineNode,
     limit: usize,
     options: &RunOptions,
 ) -> Result<TestTable, CaptureError> {
     let (_directory, path) = write(pipeline, node, Some(limit), options)?;
     let (schema, batches) = read_output(&path)?;
     TestTable::from_batches(&schema, &batches)
-        .map_err(|message| EngineError::engine("cannot show the rows")(message).into())
+        .map_err(|message| EngineError::context("cannot show the rows")(message).into())
 }
 
 /// As [`rows`], but writes an Arrow IPC file of any size. It is not compressed, so that a reader can map it into memory.
@@ -48,7 +50,7 @@ pub fn rows(
 /// The run fails, or `out` cannot be written.
 pub fn write_arrow(
     pipeline: &Pipeline,
-    node: &Node,
+    node: &PipelineNode,
     limit: Option<usize>,
     options: &RunOptions,
     out: impl Write,
@@ -81,7 +83,7 @@ pub fn write_arrow(
         Err(ArrowError::IoError(_, error)) => {
             Err(EngineError::io("write", "standard output")(error))
         }
-        Err(error) => Err(EngineError::engine("cannot show the rows")(error)),
+        Err(error) => Err(EngineError::context("cannot show the rows")(error)),
     }
 }
 
@@ -131,7 +133,7 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
         field.sensitivity.pii = Some("other".to_owned());
     }
 
-    let nodes = vec![Node {
+    let nodes = vec![PipelineNode {
         sensitive,
         ..pipelines::source(
             &sink.name,
@@ -155,12 +157,12 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
 /// Writes the rows to an Arrow file in a temporary directory.
 fn write(
     pipeline: &Pipeline,
-    node: &Node,
+    node: &PipelineNode,
     limit: Option<usize>,
     options: &RunOptions,
 ) -> Result<(TempDir, PathBuf), EngineError> {
     let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
-    let file = pipelines::location(dir.path(), "rows.arrow", Format::Arrow);
+    let file = pipelines::location(dir.path(), "rows.arrow", StorageFormat::Arrow);
     // The nodes are in topological order.
     let nodes = pipeline
         .nodes
@@ -215,10 +217,10 @@ fn write(
 #[must_use]
 pub fn masked(
     pipeline: &Pipeline,
-    mut nodes: Vec<Node>,
-    node: &Node,
+    mut nodes: Vec<PipelineNode>,
+    node: &PipelineNode,
     limit: Option<usize>,
-    location: Location,
+    location: DataLocation,
 ) -> Pipeline {
     let is_hidden = |name: &str| node.sensitive.iter().any(|sensitive| sensitive == name);
     let column = |name: &str| {
@@ -246,13 +248,13 @@ pub fn masked(
     let query = QueryNode {
         sql: format!("select {} from shown{limit}", columns.join(", ")),
         uses: None,
-        bindings: Bindings::new(),
+        bindings: SqlBindings::new(),
         views: vec![("shown".to_owned(), node.id)],
         then: Vec::new(),
         on_fail: OnFail::Fail,
         min_group: None,
     };
-    nodes.push(Node {
+    nodes.push(PipelineNode {
         id: last,
         name: "shown".to_owned(),
         schema,

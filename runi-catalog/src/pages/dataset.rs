@@ -9,7 +9,7 @@ use crate::catalog::{Catalog, ColumnAt, Dataset, DatasetColumn};
 use crate::health::Health;
 use maud::{Markup, html};
 use runi_api::v1::{Annotation, ContractVersion, RunSummary};
-use runi_model::sql::Certainty;
+use runi_model::sql::LineageCertainty;
 
 /// What was stored about a dataset over time, newest first.
 #[derive(Debug, Default)]
@@ -263,9 +263,9 @@ pub fn columns(site: &PageContext<'_>, catalog: &Catalog, dataset: &Dataset, at:
         @for (number, column) in dataset.columns.iter().enumerate() {
             h2 id={ "column-" (number) } { (column.name) }
             @match &column.certainty {
-                Certainty::Exact => {}
-                Certainty::Approximate => p { "Its values may come from only some of these columns." },
-                Certainty::Opaque(reason) => p { "It is not known where its values come from: " (reason) },
+                LineageCertainty::Exact => {}
+                LineageCertainty::Approximate => p { "Its values may come from only some of these columns." },
+                LineageCertainty::Opaque(reason) => p { "It is not known where its values come from: " (reason) },
             }
             (lineage::around((at, number), &neighbors, &label))
         }

@@ -7,7 +7,7 @@ use crate::summary::summarize;
 use runi_api::v1::run::State;
 use runi_api::v1::{Run, RunSummary};
 use runi_model::glob::trim_path;
-use runi_model::ir::{POSTGRES, System};
+use runi_model::ir::{DatabaseSystem, POSTGRES};
 use runi_model::record::{FileRecord, RunRecord, RunStatus};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -68,7 +68,7 @@ fn is_for(record: &RunRecord, dataset: &Dataset) -> bool {
     };
     // A run knows its interval and its partitions, and names a table in its own way.
     let start = trim_path(dataset.place.split("${").next().unwrap_or_default());
-    let is_database = dataset.format == POSTGRES || System::parse(dataset.format).is_some();
+    let is_database = dataset.format == POSTGRES || DatabaseSystem::parse(dataset.format).is_some();
     let is_there = |file: &FileRecord| is_database || trim_path(&file.path).starts_with(start);
     record
         .lineage

@@ -7,10 +7,10 @@ use crate::files;
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
-use runi_diff::Request;
-use runi_diff::git::Repository;
+use runi_diff::DiffRequest;
+use runi_diff::git::GitRepository;
 use runi_diff::render::{UNRELEASED, changelog, insert_section};
-use runi_model::contract::History;
+use runi_model::contract::CompatibilityHistory;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -42,11 +42,11 @@ pub(super) fn exec(
 
     // Only the two versions are compared, even if contracts have to be compatible with earlier ones.
     let options = comparison::Options {
-        history: Some(History::Last),
+        history: Some(CompatibilityHistory::Last),
         ..comparison::Options::default()
     };
     let Comparison { diff, .. } =
-        comparison::compare(&Request::Range(range.clone()), &options, global)?;
+        comparison::compare(&DiffRequest::Range(range.clone()), &options, global)?;
 
     let date = args
         .release
@@ -78,7 +78,7 @@ pub(super) fn exec(
 
 /// The newest version tag before HEAD.
 fn newest_version_tag(global: &Global) -> Result<String, CommandError> {
-    let repository = Repository::discover(&workspace::root(global)?)?;
+    let repository = GitRepository::discover(&workspace::root(global)?)?;
     let tag = repository.newest_version(&repository.head_commit()?)?;
     tag.map(|tag| tag.name).ok_or_else(|| {
         CommandError::usage("there is no version tag before HEAD")

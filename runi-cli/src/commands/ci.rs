@@ -11,13 +11,13 @@ use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
 use runi_api::v1::Plan;
-use runi_diff::render::{Markdown, github, json, markdown, sarif};
-use runi_diff::{Diff, Request};
-use runi_lang::workspace::Report;
+use runi_diff::render::{MarkdownOptions, github, json, markdown, sarif};
+use runi_diff::{DiffRequest, WorkspaceDiff};
+use runi_lang::workspace::CheckReport;
 use runi_model::diagnostic::render;
 use runi_state as state;
 use runi_test::report::TestResult;
-use runi_test::suite::{Selection, Suite};
+use runi_test::suite::{TestSelection, TestSuite};
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -55,19 +55,19 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
         Vec::new()
     } else {
         let pipelines = workspace.pipelines(&*workspace::engine(), &[])?;
-        Suite {
+        TestSuite {
             workspace: &workspace,
             pipelines: &pipelines,
             engine: &*workspace::engine(),
             root: &root,
         }
-        .run(&Selection::default())
+        .run(&TestSelection::default())
     };
     // Compare the working copy, which is also what is checked and tested.
     let request = args
         .base
         .as_ref()
-        .map_or(Request::Branch, |base| Request::Since(base.clone()));
+        .map_or(DiffRequest::Branch, |base| DiffRequest::Since(base.clone()));
     let diff = comparison::compare(&request, &comparison::Options::default(), global)
         .map(|comparison| comparison.diff);
 
@@ -81,7 +81,7 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
     );
     let plan = plan.and_then(Result::ok);
     let name = workspace.manifest().name.clone();
-    let options = Markdown {
+    let options = MarkdownOptions {
         workspace: name,
         prefix,
         blob_url: args.blob_url.clone(),
@@ -112,7 +112,11 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
         // Earlier findings must not remain, neither here nor on GitHub, where an empty log replaces them.
         Err(_) => {
             remove(&out, "diff.json")?;
-            write(&out, "diff.sarif", &sarif(&Diff::default(), prefix))?;
+            write(
+                &out,
+                "diff.sarif",
+                &sarif(&WorkspaceDiff::default(), prefix),
+            )?;
         }
     }
     write(&out, "comment.md", &comment)?;
@@ -141,7 +145,7 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
 
 /// The plan of the cluster, or why there is none. A review must not depend on the cluster, so this is never an error.
 fn plan(
-    report: &Report,
+    report: &CheckReport,
     tests: &[TestResult],
     global: &Global,
     shell: &Shell,
@@ -164,9 +168,9 @@ fn plan(
 
 /// Prints the annotations of GitHub.
 fn print_annotations(
-    report: &Report,
+    report: &CheckReport,
     tests: &[TestResult],
-    diff: Option<&Diff>,
+    diff: Option<&WorkspaceDiff>,
     prefix: &str,
     shell: &Shell,
 ) {
@@ -182,7 +186,12 @@ fn print_annotations(
 }
 
 /// Prints the results of `check`, `test` and `diff` as these commands do.
-fn print_results(report: &Report, tests: &[TestResult], diff: Option<&Diff>, shell: &Shell) {
+fn print_results(
+    report: &CheckReport,
+    tests: &[TestResult],
+    diff: Option<&WorkspaceDiff>,
+    shell: &Shell,
+) {
     workspace::print_diagnostics(report, DiagnosticFormat::Human, "", shell);
     shell.status(Tone::Note, "Checked", &workspace::count_problems(report));
     tests
@@ -197,7 +206,7 @@ fn print_results(report: &Report, tests: &[TestResult], diff: Option<&Diff>, she
                 !report
                     .diagnostics
                     .iter()
-                    .any(|known| known.code == problem.code && known.place == problem.place)
+                    .any(|known| known.code == problem.code && known.span == problem.span)
             });
         }
         shell.print(&diff_to_text(&diff, shell.colors_stdout(), false));

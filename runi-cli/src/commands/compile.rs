@@ -9,7 +9,7 @@ use crate::render::{dot, mermaid, plan};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::{Args, ValueEnum};
-use runi_emit::{Dialect, DuckDb, Postgres};
+use runi_emit::{DuckDbDialect, PostgresDialect, ScriptDialect};
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use std::path::PathBuf;
@@ -130,10 +130,10 @@ fn translate(
         );
         ("crate", emitted.gaps)
     } else {
-        let dialect: &dyn Dialect = if args.dialect == Some(Database::Postgres) {
-            &Postgres
+        let dialect: &dyn ScriptDialect = if args.dialect == Some(Database::Postgres) {
+            &PostgresDialect
         } else {
-            &DuckDb
+            &DuckDbDialect
         };
         let script = runi_emit::sql(&pipelines, dialect);
         shell.print_file(&script.text);
@@ -141,14 +141,14 @@ fn translate(
     };
 
     for gap in &gaps {
-        if gap.is_refusal() {
+        if gap.is_rejection() {
             shell.error_text(&gap.to_string())
         } else {
             shell.message(&gap.to_string())
         }
     }
 
-    let Some(refusal) = gaps.iter().find(|gap| gap.is_refusal()) else {
+    let Some(refusal) = gaps.iter().find(|gap| gap.is_rejection()) else {
         return Ok(Exit::Ok);
     };
     Err(

@@ -7,9 +7,9 @@ use crate::render::diff::{summary, to_text};
 use crate::shell::{Shell, Tone};
 use crate::workspace::exit_of_errors;
 use clap::{Args, ValueEnum};
-use runi_diff::Request;
-use runi_diff::render::{Markdown, github, json, markdown, sarif};
-use runi_model::contract::History;
+use runi_diff::DiffRequest;
+use runi_diff::render::{MarkdownOptions, github, json, markdown, sarif};
+use runi_model::contract::CompatibilityHistory;
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ pub(crate) struct DiffArgs {
     pub staged: bool,
     /// Earlier versions to compare contracts with: last, transitive (every tag) or since:TAG (default: @compatibility of each contract)
     #[arg(long, value_name = "HISTORY")]
-    pub history: Option<History>,
+    pub history: Option<CompatibilityHistory>,
     /// Count the rows in an environment's current data that violate a stricter rule
     #[arg(long, value_name = "ENV", num_args = 0..=1, default_missing_value = "")]
     pub with_data: Option<String>,
@@ -106,7 +106,7 @@ pub(super) fn exec(args: &DiffArgs, global: &Global, shell: &Shell) -> Result<Ex
         }
         DiffFormat::Markdown => shell.print(&markdown(
             &diff,
-            &Markdown {
+            &MarkdownOptions {
                 workspace,
                 prefix,
                 blob_url: args.blob_url.clone(),
@@ -129,17 +129,17 @@ pub(super) fn exec(args: &DiffArgs, global: &Global, shell: &Shell) -> Result<Ex
     })
 }
 
-fn request(args: &DiffArgs) -> Request {
+fn request(args: &DiffArgs) -> DiffRequest {
     if let Some(revision) = &args.against {
-        return Request::Range(revision.clone());
+        return DiffRequest::Range(revision.clone());
     }
     if args.staged {
-        return Request::Staged;
+        return DiffRequest::Staged;
     }
     match args.sides.as_slice() {
-        [] => Request::Branch,
-        [range] => Request::Range(range.clone()),
+        [] => DiffRequest::Branch,
+        [range] => DiffRequest::Range(range.clone()),
         // clap accepts at most two.
-        [before, after, ..] => Request::Paths(before.into(), after.into()),
+        [before, after, ..] => DiffRequest::Paths(before.into(), after.into()),
     }
 }

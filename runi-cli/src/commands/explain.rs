@@ -4,7 +4,7 @@ use crate::error::{CommandError, Exit};
 use crate::render::text::table;
 use crate::shell::Shell;
 use clap::Args;
-use runi_model::compatibility::{Level, rules};
+use runi_model::compatibility::{RuleLevel, rules};
 use runi_model::diagnostic::Severity;
 use runi_model::diagnostics;
 
@@ -47,9 +47,9 @@ fn list() -> String {
     });
     let rules = rules::all().map(|rule| {
         let level = match rule.level {
-            Level::Deny => "deny",
-            Level::Warn => "warn",
-            Level::Allow => "allow",
+            RuleLevel::Deny => "deny",
+            RuleLevel::Warn => "warn",
+            RuleLevel::Allow => "allow",
         };
         vec![rule.id.to_owned(), level.to_owned(), rule.name.to_owned()]
     });

@@ -6,7 +6,7 @@ use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, Tone};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
-use runi_interop::dbt::{self, Dialect, Effect, Import, Options};
+use runi_interop::dbt::{self, DbtDialect, DbtImport, DbtImportOptions, FindingEffect};
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Subcommand)]
@@ -32,8 +32,8 @@ pub(crate) struct DbtArgs {
     out: PathBuf,
     /// SQL dialect of the project [default: from its `profiles.yml`]
     #[arg(long, value_name = "NAME")]
-    #[arg(value_parser = PossibleValuesParser::new(Dialect::ALL.map(Dialect::name)).try_map(|name| Dialect::named(&name).ok_or("unknown dialect")))]
-    dialect: Option<Dialect>,
+    #[arg(value_parser = PossibleValuesParser::new(DbtDialect::ALL.map(DbtDialect::name)).try_map(|name| DbtDialect::named(&name).ok_or("unknown dialect")))]
+    dialect: Option<DbtDialect>,
     /// Print the report, and write nothing
     #[arg(long)]
     dry_run: bool,
@@ -58,7 +58,7 @@ pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exi
 
     let mut import = dbt::import(
         &project,
-        &Options {
+        &DbtImportOptions {
             dialect: args.dialect,
             variables: global.variables.clone(),
         },
@@ -96,11 +96,11 @@ pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exi
             .filter(|finding| finding.effect == effect)
             .count()
     };
-    let missing = count(Effect::NotImported);
+    let missing = count(FindingEffect::NotImported);
     let rest = format!(
         "{missing} not imported, {} changed, {} ignored",
-        count(Effect::Changed),
-        count(Effect::Ignored)
+        count(FindingEffect::Changed),
+        count(FindingEffect::Ignored)
     );
     shell.status(
         if missing == 0 { Tone::Good } else { Tone::Warn },
@@ -118,7 +118,7 @@ pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exi
     })
 }
 
-fn write(import: &Import, target: &Path) -> Result<(), CommandError> {
+fn write(import: &DbtImport, target: &Path) -> Result<(), CommandError> {
     // The target can be the project itself, whose links may lead anywhere.
     let folders = import
         .files

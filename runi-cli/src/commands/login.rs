@@ -9,7 +9,7 @@ use crate::shell::{Shell, Tone};
 use clap::Args;
 use runi_api::Location;
 use runi_api::v1::Provider;
-use runi_lang::workspace::manifest::Identity;
+use runi_lang::workspace::manifest::KeylessIdentity;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -93,16 +93,16 @@ fn choose(known: Vec<Provider>, wanted: Option<&str>) -> Result<Provider, Comman
     let is_suitable = |provider: &Provider| match wanted {
         Some(wanted) => provider.issuer == wanted,
         // People cannot log in there.
-        None => provider.issuer != Identity::GITHUB || is_job(),
+        None => provider.issuer != KeylessIdentity::GITHUB || is_job(),
     };
 
     let mut suitable: Vec<Provider> = known.into_iter().filter(is_suitable).collect();
     if is_job()
         && suitable
             .iter()
-            .any(|provider| provider.issuer == Identity::GITHUB)
+            .any(|provider| provider.issuer == KeylessIdentity::GITHUB)
     {
-        suitable.retain(|provider| provider.issuer == Identity::GITHUB);
+        suitable.retain(|provider| provider.issuer == KeylessIdentity::GITHUB);
     }
 
     match (suitable.pop(), suitable.is_empty()) {

@@ -6,11 +6,11 @@ use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use crate::{STACK_SIZE, comparison, workspace};
 use clap::Args;
-use runi_lang::ide::Settings;
-use runi_lsp::{Host, Job, Outcome, Task};
+use runi_lang::ide::AnalysisSettings;
+use runi_lsp::{EditorJob, EditorJobOutcome, EditorTask, LspHost};
 use runi_sql::DataFusionEngine;
-use runi_test::runs::Repeat;
-use runi_test::suite::{Selection, Suite};
+use runi_test::runs::RepeatPolicy;
+use runi_test::suite::{TestSelection, TestSuite};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -31,13 +31,13 @@ pub(crate) struct LspArgs {
 }
 
 pub(super) fn exec(_: &LspArgs, global: &Global) -> Result<Exit, CommandError> {
-    let settings = Settings {
+    let settings = AnalysisSettings {
         engine: workspace::engine(),
         environment: global.env.clone(),
         variables: global.variables.clone(),
     };
     let global = global.clone();
-    let host = Host {
+    let host = LspHost {
         settings,
         functions: || DataFusionEngine::shared().function_usages(),
         now: comparison::now,
@@ -54,7 +54,7 @@ pub(super) fn exec(_: &LspArgs, global: &Global) -> Result<Exit, CommandError> {
     }
 }
 
-fn run(job: &Job, global: &Global) -> Outcome {
+fn run(job: &EditorJob, global: &Global) -> EditorJobOutcome {
     let global = Global {
         directory: Some(job.root.clone()),
         files: Some(Arc::clone(&job.files)),
@@ -63,7 +63,7 @@ fn run(job: &Job, global: &Global) -> Outcome {
     let shell = Shell::recording(false);
 
     let result = match &job.task {
-        Task::Preview { step } => {
+        EditorTask::Preview { step } => {
             let args = ShowArgs {
                 step: step.clone(),
                 output: false,
@@ -74,14 +74,14 @@ fn run(job: &Job, global: &Global) -> Outcome {
             };
             show::exec(&args, &global, &shell)
         }
-        Task::Test { path, lines } => test(path, lines, &global, &shell),
+        EditorTask::Test { path, lines } => test(path, lines, &global, &shell),
     };
 
     if let Err(error) = &result {
         let _ = shell.error(error);
     }
     let (data, talk) = shell.recorded();
-    Outcome {
+    EditorJobOutcome {
         text: anstream::adapter::strip_str(&(data + &talk)).to_string(),
         ok: matches!(result, Ok(Exit::Ok)),
     }
@@ -105,13 +105,13 @@ fn test(
         ));
     }
 
-    let suite = Suite {
+    let suite = TestSuite {
         workspace: &workspace,
         pipelines: &selected.pipelines,
         engine: &*engine,
         root: &workspace::root(global)?,
     };
-    let mut tests = suite.tests_in(&Selection::default(), std::iter::once(path));
+    let mut tests = suite.tests_in(&TestSelection::default(), std::iter::once(path));
     tests.retain(|test| lines.contains(&test.line));
     if tests.is_empty() {
         return Err(
@@ -120,7 +120,7 @@ fn test(
         );
     }
 
-    let results = suite.run_all(&tests, Repeat::Failures);
+    let results = suite.run_all(&tests, RepeatPolicy::Failures);
     results
         .iter()
         .for_each(|result| shell.print(&result.to_text()));

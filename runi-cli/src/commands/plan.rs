@@ -12,7 +12,9 @@ use clap::Args;
 use prost::Message;
 use runi_api::MAX_MESSAGE;
 use runi_api::v1::{MakePlanRequest, Plan, UploadArtifactRequest};
-use runi_lang::workspace::manifest::{DEFAULT_ENVIRONMENT, KeyOwner, Policy, Purpose, TrustedKey};
+use runi_lang::workspace::manifest::{
+    DEFAULT_ENVIRONMENT, KeyOwner, SignaturePurpose, TrustSettings, TrustedKey,
+};
 use runi_sbom::{ArtifactSigner, TrustPolicy, verify};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -99,10 +101,10 @@ pub(super) fn make(
     let trust = TrustPolicy {
         workspace: None,
         keys: BTreeMap::from([("local".to_owned(), TrustedKey::new(owner))]),
-        purpose: Purpose::Artifacts,
-        policy: Policy {
+        purpose: SignaturePurpose::Artifacts,
+        policy: TrustSettings {
             allow_uncommitted: true,
-            ..Policy::default()
+            ..TrustSettings::default()
         },
         trusted_root: None,
         today: crate::comparison::today(),

@@ -9,10 +9,10 @@ use clap::Args;
 use runi_engine::run::Promotion;
 use runi_engine::runner::BackfillPlanner;
 use runi_io::commit::sweep;
-use runi_io::connector::OwnPlace;
+use runi_io::connector::OwnLocation;
 use runi_io::run_log::RunLog;
 use runi_lang::workspace::Workspace;
-use runi_model::graph::Graph;
+use runi_model::graph::ScenarioGraph;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_model::record::{RunRecord, RunStatus};
@@ -163,7 +163,7 @@ fn has_other_keys(from: &Workspace, to: &Workspace, pipelines: &[Pipeline]) -> b
 fn with_intervals(
     pipelines: &[Pipeline],
     records: &[RunRecord],
-    place: &OwnPlace,
+    place: &OwnLocation,
 ) -> Vec<Pipeline> {
     let all = |pipeline: &Pipeline| {
         let own = records.iter().filter(|record| {
@@ -188,7 +188,7 @@ fn with_intervals(
 fn promotions<'a>(
     pipelines: &'a [Pipeline],
     records: &'a [RunRecord],
-    place: &'a OwnPlace,
+    place: &'a OwnLocation,
 ) -> (Vec<Promotion<'a>>, Vec<String>) {
     let last = |pipeline: &Pipeline, environment: &str| {
         let is_of = |record: &&RunRecord| {
@@ -203,7 +203,7 @@ fn promotions<'a>(
             .find(|record| record.status == RunStatus::Succeeded && !record.outputs.is_empty())
     };
 
-    let graph = Graph::new(
+    let graph = ScenarioGraph::new(
         pipelines
             .iter()
             .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),

@@ -11,11 +11,11 @@ use crate::workspace;
 use clap::Args;
 use runi_diff::git::CodeOwners;
 use runi_diff::judge::next_version;
-use runi_lang::workspace::manifest::Requirement;
-use runi_lang::workspace::{Manifest, WorkingCopy, Workspace};
+use runi_lang::workspace::manifest::TrustRequirement;
+use runi_lang::workspace::{WorkingCopy, Workspace, WorkspaceManifest};
 use runi_model::diagnostics::artifacts::{ALREADY_PUBLISHED, NOT_VERIFIED, VERSION_TOO_LOW};
 use runi_model::name::slug;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use runi_sbom::{
     Artifact, ArtifactError, ArtifactLocation, ArtifactReference, PendingUpload, TrustPolicy,
     VersionSelector, verify,
@@ -153,7 +153,7 @@ pub(super) fn exec(
 fn twin(
     target: &ArtifactLocation,
     artifact: &Artifact,
-    version: Version,
+    version: SemanticVersion,
     trust: &TrustPolicy,
 ) -> Result<Option<Artifact>, CommandError> {
     let reference = ArtifactReference {
@@ -183,7 +183,7 @@ fn twin(
 fn check_changes(
     previous: &Artifact,
     artifact: &Artifact,
-    version: Version,
+    version: SemanticVersion,
     trust: &TrustPolicy,
 ) -> Result<Option<CommandError>, CommandError> {
     let Some(before) = previous.parsed_version() else {
@@ -210,7 +210,7 @@ fn check_changes(
     }
 
     // The signed comparison may be with an older version, which did not have what is now broken.
-    let is_denied = trust.policy.require.contains(&Requirement::Changes) && diff.is_denied();
+    let is_denied = trust.policy.require.contains(&TrustRequirement::Changes) && diff.is_denied();
     let error = CommandError::problems(format!("a change since {before} is denied"))
         .hint("`runi diff` shows which one, and who can approve it");
     Ok(is_denied.then(|| error.explained(NOT_VERIFIED.id)))
@@ -235,7 +235,7 @@ fn print_parts(missing: &[PendingUpload], shell: &Shell) {
 /// The registry from `--to`, or else from `Runi.toml`.
 fn resolve_registry(
     args: &PublishArgs,
-    manifest: &Manifest,
+    manifest: &WorkspaceManifest,
     root: &Path,
     global: &Global,
 ) -> Result<ArtifactLocation, CommandError> {

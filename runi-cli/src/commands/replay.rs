@@ -10,7 +10,7 @@ use clap::Args;
 use runi_api::MAX_JOB;
 use runi_api::v1::replay::Action;
 use runi_api::v1::{self as api, StartJobRequest};
-use runi_engine::replay::{Replay, Replayed, Waiting};
+use runi_engine::replay::{PendingRecord, QuarantineReplay, ReplayOutcome};
 use runi_formats::plain::{JsonRecord, json_records};
 use runi_model::ir::Pipeline;
 use runi_model::record::RunRecord;
@@ -159,7 +159,7 @@ pub(super) fn work(
         matches!(action, Action::Corrected | Action::Unchanged),
         site,
     )?;
-    let replay = Replay::open(pipeline, &options)?;
+    let replay = QuarantineReplay::open(pipeline, &options)?;
 
     let (slug, place) = (&pipeline.slug, site.job.map(|_| job::place(&workspace)));
     let command = place.as_ref().map_or_else(
@@ -262,7 +262,10 @@ fn refuse(pipeline: &Pipeline, why: &str, place: Option<&str>) -> CommandError {
 }
 
 /// The records that wait. A cluster shows no sensitive cells, and only as many records as one replay can take.
-fn shown<'r>(replay: &'r Replay<'_>, site: &Site<'_>) -> Result<Cow<'r, [Waiting]>, CommandError> {
+fn shown<'r>(
+    replay: &'r QuarantineReplay<'_>,
+    site: &Site<'_>,
+) -> Result<Cow<'r, [PendingRecord]>, CommandError> {
     if site.job.is_none() {
         return Ok(Cow::Borrowed(&replay.waiting));
     }
@@ -283,11 +286,11 @@ fn shown<'r>(replay: &'r Replay<'_>, site: &Site<'_>) -> Result<Cow<'r, [Waiting
     Ok(Cow::Owned(shown))
 }
 
-fn list(waiting: &[Waiting], is_json: bool, shell: &Shell) -> Result<(), CommandError> {
+fn list(waiting: &[PendingRecord], is_json: bool, shell: &Shell) -> Result<(), CommandError> {
     if is_json {
         return shell.print_json(&json!({ "waiting": waiting }));
     }
-    let row = |record: &Waiting| {
+    let row = |record: &PendingRecord| {
         vec![
             record.id.clone(),
             record.file.clone(),
@@ -331,7 +334,7 @@ fn export(lines: &str, path: &Path) -> Result<(), CommandError> {
 /// The cells of the records in a file, by their IDs.
 fn corrected(
     api::Replay { file, records, .. }: &api::Replay,
-    replay: &Replay<'_>,
+    replay: &QuarantineReplay<'_>,
 ) -> Result<HashMap<String, JsonRecord>, CommandError> {
     let object = |text: &str| json_records(text).ok()?.into_iter().next();
 
@@ -376,7 +379,7 @@ fn corrected(
 
 /// `before` is the number of records that earlier replays have brought to the outputs.
 fn report(
-    Replayed { runs, refused }: &Replayed,
+    ReplayOutcome { runs, refused }: &ReplayOutcome,
     before: usize,
     is_json: bool,
     shell: &Shell,
@@ -416,7 +419,7 @@ fn report(
         .iter()
         .find_map(|outcome| outcome.error.as_ref().or(outcome.log_error.as_ref()))
     {
-        return Ok(error.blame().into());
+        return Ok(error.category().into());
     }
     let stays = !refused.is_empty()
         || runs
@@ -426,7 +429,7 @@ fn report(
 }
 
 /// Summarizes a replay for the audit log. `before` counts the records that were already replayed.
-fn record_outcome(replayed: &Replayed, before: usize, done: &mut JobReport) {
+fn record_outcome(replayed: &ReplayOutcome, before: usize, done: &mut JobReport) {
     done.runs = replayed
         .runs
         .iter()

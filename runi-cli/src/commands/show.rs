@@ -12,7 +12,7 @@ use runi_engine::runner::{BackfillError, IntervalRange};
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::nearest;
 use runi_model::interval::Interval;
-use runi_model::ir::{Pipeline, Route};
+use runi_model::ir::{Pipeline, RowRoute};
 use runi_test::capture::CaptureError;
 use runi_test::view;
 use std::sync::Arc;
@@ -217,7 +217,7 @@ fn output_reader(
 ) -> Result<Pipeline, CommandError> {
     match pipeline.sinks.get(at) {
         // A herd may allow a quarantine without masks.
-        Some(sink) if sink.route == Route::Invalid => {
+        Some(sink) if sink.route == RowRoute::Invalid => {
             let error = CommandError::usage(format!(
                 "`{step}` is a quarantine, which can have sensitive values"
             ));

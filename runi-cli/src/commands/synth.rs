@@ -10,13 +10,15 @@ use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
 use runi_formats::FormatWriter;
-use runi_io::commit::Claims;
+use runi_io::commit::OutputLocks;
 use runi_io::sink::SinkSpec;
 use runi_io::source::SourceSpec;
 use runi_lang::workspace::Workspace;
 use runi_model::glob;
-use runi_model::ir::{Location, WriteMode};
-use runi_test::synth::{Generator, LOCALES, Locale, Options, Profile, SynthError, Violations};
+use runi_model::ir::{DataLocation, WriteMode};
+use runi_test::synth::{
+    DataProfile, LOCALES, Locale, RowGenerator, SynthError, SynthOptions, ViolatingRows,
+};
 use serde_json::json;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -87,24 +89,24 @@ pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<E
     }
     report
         .diagnostics
-        .retain(|diagnostic| diagnostic.place.path.ends_with(".contract"));
+        .retain(|diagnostic| diagnostic.span.path.ends_with(".contract"));
     if report.has_errors() {
         workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         return Ok(workspace::exit_code(&report, false));
     }
     let failed = |error| explain(error, &workspace, shell);
     let out = global.directory().join(&args.out);
-    let location = Location::from_path(&*args.out)
+    let location = DataLocation::from_path(&*args.out)
         .filter(|location| !location.format.is_table() && !location.is_shaped())
         .ok_or_else(|| {
             CommandError::usage(format!("the format of `{}` cannot be detected", args.out))
                 .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file")
         })?;
     let (contracts, root) = (workspace.contracts(), workspace::root(global)?);
-    let mut options = Options {
+    let mut options = SynthOptions {
         locale: args.locale,
         rows_of: args.rows_of.iter().cloned().collect(),
-        ..Options::new(args.rows, args.seed)
+        ..SynthOptions::new(args.rows, args.seed)
     };
     for like in &args.like {
         // A path can have an `=` too.
@@ -126,7 +128,7 @@ pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<E
         }
         let source = SourceSpec::of(file, &location, None, &root);
         for entry in contract::select(&workspace, &report, Some(name))? {
-            let profile = Profile::learn(
+            let profile = DataProfile::learn(
                 &entry.binding.contract,
                 &contracts,
                 &workspace::connectors(global, &workspace, &root),
@@ -137,7 +139,7 @@ pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<E
                 .insert(name.to_owned(), profile.map_err(failed)?);
         }
     }
-    let generator = Generator::new(&args.contract, &contracts, &options).map_err(failed)?;
+    let generator = RowGenerator::new(&args.contract, &contracts, &options).map_err(failed)?;
     let violations = args
         .violations
         .then(|| generator.violations())
@@ -225,10 +227,10 @@ fn resolved(path: &Path) -> PathBuf {
 
 /// The file appears when it is complete.
 fn write(
-    generator: &Generator<'_>,
+    generator: &RowGenerator<'_>,
     args: &SynthArgs,
-    violations: Option<&Violations>,
-    location: &Location,
+    violations: Option<&ViolatingRows>,
+    location: &DataLocation,
     out: &Path,
     failed: impl Fn(SynthError) -> CommandError,
 ) -> Result<(), CommandError> {
@@ -262,7 +264,7 @@ fn write(
         metadata: Vec::new(),
         key: None,
         interrupt: Arc::default(),
-        claims: Claims::default(),
+        output_locks: OutputLocks::default(),
     };
 
     let mut writer = FormatWriter::new(&spec, out, file)?;
@@ -282,9 +284,9 @@ fn write(
 }
 
 fn print_summary(
-    generator: &Generator<'_>,
+    generator: &RowGenerator<'_>,
     args: &SynthArgs,
-    violations: Option<&Violations>,
+    violations: Option<&ViolatingRows>,
     shell: &Shell,
 ) -> Result<(), CommandError> {
     shell.status(
@@ -307,7 +309,7 @@ fn print_summary(
         shell.warn(&text);
     }
 
-    if let Some(Violations {
+    if let Some(ViolatingRows {
         expected,
         unbroken,
         lacks_rows,

@@ -7,10 +7,10 @@ use crate::render::text::{bytes, number, plural, table};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::{Args, Subcommand};
-use runi_connectors::delta::{ExistingTable, TableChange, TableVersion, Task};
-use runi_io::connector::OwnPlace;
+use runi_connectors::delta::{ExistingTable, MaintenanceTask, TableChange, TableVersion};
+use runi_io::connector::OwnLocation;
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::{Format, Location, scheme};
+use runi_model::ir::{DataLocation, StorageFormat, scheme};
 use runi_model::scalar::Duration;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -118,7 +118,7 @@ impl TableCommand {
     pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::History(args) => history(args, global, shell),
-            Self::Compact(args) => change(&args.task, Task::Compact, global, shell),
+            Self::Compact(args) => change(&args.task, MaintenanceTask::Compact, global, shell),
             Self::Widen(args) => {
                 let (workspace, report) = workspace::check(global)?;
                 let entries = contract::select(&workspace, &report, Some(&args.contract))?;
@@ -127,13 +127,20 @@ impl TableCommand {
                 };
                 change(
                     &args.task,
-                    Task::Widen(&entry.binding.contract),
+                    MaintenanceTask::Widen(&entry.binding.contract),
                     global,
                     shell,
                 )
             }
-            Self::Vacuum(args) => change(&args.task, Task::Vacuum(args.keep), global, shell),
-            Self::Restore(args) => change(&args.task, Task::Restore(args.to), global, shell),
+            Self::Vacuum(args) => change(
+                &args.task,
+                MaintenanceTask::Vacuum(args.keep),
+                global,
+                shell,
+            ),
+            Self::Restore(args) => {
+                change(&args.task, MaintenanceTask::Restore(args.to), global, shell)
+            }
         }
     }
 }
@@ -172,7 +179,7 @@ fn open(path: &str, global: &Global) -> Result<ExistingTable, CommandError> {
 }
 
 /// The table in the place of an environment, for one that is given as scenarios name it, or by its own path.
-fn own_table(place: &OwnPlace, given: &Path, root: &Path) -> PathBuf {
+fn own_table(place: &OwnLocation, given: &Path, root: &Path) -> PathBuf {
     let real = given.canonicalize().unwrap_or_else(|_| given.to_owned());
     let inside = real
         .strip_prefix(root)
@@ -183,9 +190,9 @@ fn own_table(place: &OwnPlace, given: &Path, root: &Path) -> PathBuf {
         return given.to_owned();
     }
     let own = place
-        .of(&Location::new(
+        .of(&DataLocation::new(
             inside.trim_start_matches("./"),
-            Format::Delta,
+            StorageFormat::Delta,
         ))
         .path;
     if scheme(&own).is_some() {
@@ -235,7 +242,7 @@ fn list(versions: &[TableVersion]) -> String {
 
 fn change(
     args: &TaskArgs,
-    task: Task<'_>,
+    task: MaintenanceTask<'_>,
     global: &Global,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
@@ -271,7 +278,11 @@ fn change(
 }
 
 /// The status words before and after a task, and their object. If there is nothing to do, the text is a sentence.
-fn describe(path: &str, task: Task<'_>, change: &TableChange) -> ([&'static str; 2], String) {
+fn describe(
+    path: &str,
+    task: MaintenanceTask<'_>,
+    change: &TableChange,
+) -> ([&'static str; 2], String) {
     let size = change
         .bytes_removed
         .map(|size| format!(" ({})", bytes(size)))
@@ -283,37 +294,39 @@ fn describe(path: &str, task: Task<'_>, change: &TableChange) -> ([&'static str;
     let is_empty = change.is_empty();
 
     let words = match task {
-        Task::Compact => ["Would combine", "Combined"],
-        Task::Widen(_) => ["Would widen", "Widened"],
-        Task::Vacuum(_) => ["Would delete", "Deleted"],
-        Task::Restore(_) => ["Would restore", "Restored"],
+        MaintenanceTask::Compact => ["Would combine", "Combined"],
+        MaintenanceTask::Widen(_) => ["Would widen", "Widened"],
+        MaintenanceTask::Vacuum(_) => ["Would delete", "Deleted"],
+        MaintenanceTask::Restore(_) => ["Would restore", "Restored"],
     };
 
     let text = match task {
-        Task::Compact if is_empty => {
+        MaintenanceTask::Compact if is_empty => {
             format!("`{path}` has no small files to combine, and no deleted rows")
         }
-        Task::Widen(contract) if is_empty => format!(
+        MaintenanceTask::Widen(contract) if is_empty => format!(
             "no column of `{path}` has a wider type in `{}`",
             contract.name
         ),
-        Task::Vacuum(_) if is_empty => format!("`{path}` has no files that only old versions need"),
-        Task::Restore(version) if is_empty => {
+        MaintenanceTask::Vacuum(_) if is_empty => {
+            format!("`{path}` has no files that only old versions need")
+        }
+        MaintenanceTask::Restore(version) if is_empty => {
             format!("`{path}` has the same files as version {version}")
         }
-        Task::Compact => format!(
+        MaintenanceTask::Compact => format!(
             "{files} of `{path}`{size} into {}",
             number(change.files_added)
         ),
-        Task::Widen(contract) => {
+        MaintenanceTask::Widen(contract) => {
             format!(
                 "{} of `{path}` to the types of `{}`, in {files}{size}",
                 quoted_list(&change.widened),
                 contract.name
             )
         }
-        Task::Vacuum(_) => format!("{files} of old versions of `{path}`{size}"),
-        Task::Restore(version) => {
+        MaintenanceTask::Vacuum(_) => format!("{files} of old versions of `{path}`{size}"),
+        MaintenanceTask::Restore(version) => {
             format!(
                 "version {version} of `{path}` in place of version {}; this removes {files} and brings back {added}",
                 change.version

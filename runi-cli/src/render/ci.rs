@@ -5,9 +5,9 @@ use crate::render::diagnostic::path_and_line;
 use crate::render::text::plural;
 use crate::workspace;
 use runi_api::v1::Plan;
-use runi_diff::Diff;
-use runi_diff::render::{DecisionCounts, Failure};
-use runi_lang::workspace::Report;
+use runi_diff::WorkspaceDiff;
+use runi_diff::render::{DecisionCounts, FailedCheck};
+use runi_lang::workspace::CheckReport;
 use runi_model::diagnostic::render::{escape_github_property, escape_github_text};
 use runi_test::report::TestResult;
 use std::fmt::Write as _;
@@ -21,9 +21,9 @@ const PLAN_LINES: usize = 30;
 
 /// One line each for check, test and diff.
 pub(crate) fn summary(
-    report: &Report,
+    report: &CheckReport,
     tests: &[TestResult],
-    diff: Result<&Diff, &CommandError>,
+    diff: Result<&WorkspaceDiff, &CommandError>,
 ) -> String {
     let mut out = format!("check: {}\n", workspace::count_problems(report));
     let failed = tests.iter().filter(|test| !test.is_ok()).count();
@@ -62,7 +62,7 @@ pub(crate) fn summary(
 }
 
 /// Errors and failed tests, for the headline of the comment and a list of their own.
-pub(crate) fn failures(report: &Report, tests: &[TestResult]) -> Vec<Failure> {
+pub(crate) fn failures(report: &CheckReport, tests: &[TestResult]) -> Vec<FailedCheck> {
     let mut failures = Vec::new();
     let source = |path: &str| report.sources.get(path).map(ToString::to_string);
     let errors: Vec<(String, String)> = report
@@ -71,18 +71,14 @@ pub(crate) fn failures(report: &Report, tests: &[TestResult]) -> Vec<Failure> {
         .filter(|problem| problem.is_error())
         .map(|problem| {
             (
-                format!(
-                    "{} {}",
-                    problem.code,
-                    path_and_line(&problem.place, &source)
-                ),
+                format!("{} {}", problem.code, path_and_line(&problem.span, &source)),
                 problem.message.clone(),
             )
         })
         .collect();
 
     if !errors.is_empty() {
-        failures.push(Failure {
+        failures.push(FailedCheck {
             headline: format!("check failed: {}", plural(errors.len() as u64, "error")),
             details: String::new(),
             items: errors,
@@ -109,7 +105,7 @@ pub(crate) fn failures(report: &Report, tests: &[TestResult]) -> Vec<Failure> {
     }
 
     if !failed.is_empty() {
-        failures.push(Failure {
+        failures.push(FailedCheck {
             headline: format!("{} failed", plural(failed.len() as u64, "test")),
             details,
             items,

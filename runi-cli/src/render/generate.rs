@@ -1,7 +1,7 @@
 //! Output of `runi contract gen`: the outcome of each contract, and the losses of the conversion.
 
 use crate::shell::{Shell, Tone};
-use runi_interop::Imported;
+use runi_interop::ImportedContracts;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -111,7 +111,7 @@ pub(crate) fn print_outcomes(outcomes: &[Outcome], written: bool, shell: &Shell)
 }
 
 /// Prints losses and guesses.
-pub(crate) fn print_remarks(sources: &[(String, Imported)], shell: &Shell) {
+pub(crate) fn print_remarks(sources: &[(String, ImportedContracts)], shell: &Shell) {
     for (source, imported) in sources {
         for note in &imported.notes {
             shell.note(&format!("{}: {}", note.at, note.message));
@@ -128,7 +128,7 @@ pub(crate) fn print_remarks(sources: &[(String, Imported)], shell: &Shell) {
     }
 }
 
-pub(crate) fn to_json(outcomes: &[Outcome], sources: &[(String, Imported)]) -> Value {
+pub(crate) fn to_json(outcomes: &[Outcome], sources: &[(String, ImportedContracts)]) -> Value {
     let (mut losses, mut notes) = (Vec::new(), Vec::new());
     for (source, imported) in sources {
         for loss in &imported.losses {

@@ -1,6 +1,6 @@
 //! Converts a pipeline to a graph, for Graphviz and Mermaid.
 
-use runi_model::ir::{NodeId, NodeKind, Pipeline, Route};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shape {
@@ -98,13 +98,13 @@ impl Graph {
                     .map(|binding| binding.contract.name.clone()),
             );
             let (shape, route) = match &sink.route {
-                Route::All => (Shape::Data, String::new()),
-                Route::When(sql) => (Shape::Data, format!("when {sql}")),
-                Route::Otherwise => (Shape::Data, "otherwise".to_owned()),
-                Route::Invalid => (Shape::Quarantine, "invalid".to_owned()),
+                RowRoute::All => (Shape::Data, String::new()),
+                RowRoute::When(sql) => (Shape::Data, format!("when {sql}")),
+                RowRoute::Otherwise => (Shape::Data, "otherwise".to_owned()),
+                RowRoute::Invalid => (Shape::Quarantine, "invalid".to_owned()),
             };
 
-            if sink.route == Route::Invalid {
+            if sink.route == RowRoute::Invalid {
                 let sources = pipeline
                     .nodes
                     .iter()

@@ -1,9 +1,9 @@
 //! Renders lineage: the source columns of each output column.
 
 use crate::render::text::table;
-use runi_diff::Hit;
+use runi_diff::ImpactHit;
 use runi_model::ir::{ColumnLineage, Pipeline};
-use runi_model::sql::{Certainty, Influence};
+use runi_model::sql::{Influence, LineageCertainty};
 use std::fmt::Write;
 
 pub(crate) fn to_text(pipelines: &[Pipeline]) -> String {
@@ -41,8 +41,8 @@ pub(crate) fn to_text(pipelines: &[Pipeline]) -> String {
 }
 
 /// The places that use a column.
-pub(crate) fn impact(hits: &[Hit]) -> String {
-    let row = |hit: &Hit| {
+pub(crate) fn impact(hits: &[ImpactHit]) -> String {
+    let row = |hit: &ImpactHit| {
         let effect = match (&hit.output, hit.influence) {
             (Some(output), influence) => {
                 let contract = hit
@@ -85,9 +85,9 @@ fn sources(column: &ColumnLineage) -> String {
         })
         .collect();
     match &column.certainty {
-        Certainty::Exact => {}
-        Certainty::Approximate => parts.push("(possibly only some of them)".to_owned()),
-        Certainty::Opaque(reason) => parts.push(format!("(unknown: {reason})")),
+        LineageCertainty::Exact => {}
+        LineageCertainty::Approximate => parts.push("(possibly only some of them)".to_owned()),
+        LineageCertainty::Opaque(reason) => parts.push(format!("(unknown: {reason})")),
     }
     if parts.is_empty() {
         "a constant".to_owned()

@@ -1,6 +1,6 @@
 //! Renders a pipeline as an indented list of stages.
 
-use runi_model::ir::{Location, NodeKind, Pipeline, Route, RowAction};
+use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowAction, RowRoute};
 use runi_model::schema::Schema;
 use std::fmt::Write;
 
@@ -126,7 +126,7 @@ fn action_text(action: &RowAction) -> String {
     }
 }
 
-fn location(location: &Location) -> String {
+fn location(location: &DataLocation) -> String {
     format!("{} {}", location.format.name(), location.path)
 }
 
@@ -149,12 +149,12 @@ fn columns(schema: &Schema) -> String {
 fn write_sinks(out: &mut String, pipeline: &Pipeline) {
     for sink in &pipeline.sinks {
         let route = match &sink.route {
-            Route::All => String::new(),
-            Route::When(sql) => format!(" when {sql}"),
-            Route::Otherwise => " otherwise".to_owned(),
-            Route::Invalid => " on invalid".to_owned(),
+            RowRoute::All => String::new(),
+            RowRoute::When(sql) => format!(" when {sql}"),
+            RowRoute::Otherwise => " otherwise".to_owned(),
+            RowRoute::Invalid => " on invalid".to_owned(),
         };
-        let from = if sink.route == Route::Invalid {
+        let from = if sink.route == RowRoute::Invalid {
             "every stage"
         } else {
             pipeline.node_name(sink.input)

@@ -6,11 +6,11 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{BaseProducer, BaseRecord, DefaultProducerContext, Producer};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
-use runi_connectors::kafka::{Kafka, KafkaLogin};
+use runi_connectors::kafka::{KafkaConnector, KafkaLogin};
 use runi_engine::EngineError;
-use runi_io::source::{Log, LogSource, Offsets, ReadOptions, SourceSpec};
+use runi_io::source::{LogConnection, LogSource, PartitionOffsets, ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, Field};
-use runi_model::ir::{Brokers, MessageFormat, Topic};
+use runi_model::ir::{KafkaUrl, MessageFormat, TopicOptions};
 use runi_model::types::DataType;
 use std::time::Duration;
 
@@ -298,8 +298,8 @@ fn deletions_pass_through_topics() {
 #[test]
 fn ranges_end_at_gaps() {
     let broker = Broker::new();
-    let brokers = Brokers::parse(&format!("kafka://{}", broker.0.bootstrap_servers())).unwrap();
-    let location = Topic {
+    let brokers = KafkaUrl::parse(&format!("kafka://{}", broker.0.bootstrap_servers())).unwrap();
+    let location = TopicOptions {
         connection: "bus".to_owned(),
         format: MessageFormat::Json,
         key: None,
@@ -319,14 +319,16 @@ fn ranges_end_at_gaps() {
             ..Contract::new("Order")
         },
     );
-    let kafka = Kafka::new(
+    let kafka = KafkaConnector::new(
         [("bus".to_owned(), login)].into(),
         Default::default(),
         space.root().to_owned(),
     );
     let (contract, root) = (Some(&contract), space.root());
     let spec = SourceSpec::of("orders", &location, contract, root);
-    let read = |log: &dyn Log, offsets: Offsets| -> Result<Vec<(i32, u64)>, EngineError> {
+    let read = |log: &dyn LogConnection,
+                offsets: PartitionOffsets|
+     -> Result<Vec<(i32, u64)>, EngineError> {
         let (source, mut found) = (
             log.read(
                 &spec,
@@ -348,7 +350,8 @@ fn ranges_end_at_gaps() {
     };
     let log = kafka.open_log(&spec).unwrap();
     assert_eq!(
-        log.offsets(&Offsets::new(), Duration::ZERO).unwrap(),
+        log.offsets(&PartitionOffsets::new(), Duration::ZERO)
+            .unwrap(),
         [(0, 0..0), (1, 0..0)].into()
     );
 
@@ -368,7 +371,7 @@ fn ranges_end_at_gaps() {
         });
         producer.commit_transaction(LONG).unwrap();
     }
-    let all = log.offsets(&Offsets::new(), LONG).unwrap();
+    let all = log.offsets(&PartitionOffsets::new(), LONG).unwrap();
     assert_eq!(all, [(0, 0..9), (1, 0..0)].into());
     let ranges: [(_, &[u64]); 6] = [
         (0..1, &[0]),

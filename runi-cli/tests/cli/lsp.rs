@@ -1,8 +1,8 @@
 //! The language server with bad input, failing and slow work, and many files. `tests/oracles/editors` tests what it answers.
 
 use crate::support::Space;
-use runi_lang::ide::{Functions, Settings};
-use runi_lsp::{Host, Outcome, Task};
+use runi_lang::ide::{AnalysisSettings, SqlFunctionExamples};
+use runi_lsp::{EditorJobOutcome, EditorTask, LspHost};
 use runi_sql::DataFusionEngine;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, PipeReader, PipeWriter, Read, Write};
@@ -11,15 +11,15 @@ use std::sync::{Arc, Mutex, mpsc};
 const ORDERS: &str = "features/orders.dsl";
 const STACK_SIZE: usize = 64 << 20;
 
-fn host() -> Host {
-    let settings = Settings {
+fn host() -> LspHost {
+    let settings = AnalysisSettings {
         engine: Arc::<DataFusionEngine>::clone(DataFusionEngine::shared()),
         environment: None,
         variables: Vec::new(),
     };
-    Host {
+    LspHost {
         settings,
-        functions: Functions::new,
+        functions: SqlFunctionExamples::new,
         now: || 0,
         run: Arc::new(|_| panic!("nothing may run")),
         stack_size: STACK_SIZE,
@@ -56,7 +56,7 @@ struct Editor<'s> {
 }
 
 impl<'s> Editor<'s> {
-    fn start(space: &'s Space, host: Host) -> Self {
+    fn start(space: &'s Space, host: LspHost) -> Self {
         let ((from_editor, input), (output, to_editor)) =
             (std::io::pipe().unwrap(), std::io::pipe().unwrap());
         std::thread::spawn(move || runi_lsp::serve(from_editor, to_editor, host));
@@ -277,17 +277,17 @@ fn panics_and_slow_commands_do_not_stop_other_requests() {
     let space = Space::orders();
     let (release, released) = mpsc::channel::<()>();
     let released = Mutex::new(released);
-    let run = move |job: &runi_lsp::Job| {
-        assert!(matches!(&job.task, Task::Preview { step } if step == "slow"));
+    let run = move |job: &runi_lsp::EditorJob| {
+        assert!(matches!(&job.task, EditorTask::Preview { step } if step == "slow"));
         released.lock().unwrap().recv().unwrap();
-        Outcome {
+        EditorJobOutcome {
             text: "rows".to_owned(),
             ok: true,
         }
     };
     let mut editor = Editor::start(
         &space,
-        Host {
+        LspHost {
             functions: || panic!("no functions"),
             run: Arc::new(run),
             ..host()

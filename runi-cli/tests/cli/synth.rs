@@ -3,7 +3,7 @@
 use crate::support::Space;
 use runi_lang::workspace::Workspace;
 use runi_sql::DataFusionEngine;
-use runi_test::synth::{Generator, Options};
+use runi_test::synth::{RowGenerator, SynthOptions};
 use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -112,15 +112,15 @@ fn rows_depend_on_the_seed_and_not_on_batches() {
         .unwrap();
     let contracts = workspace.contracts();
     for name in ["Customer", "Line"] {
-        let rows = |options: Options, range| {
-            Generator::new(name, &contracts, &options)
+        let rows = |options: SynthOptions, range| {
+            RowGenerator::new(name, &contracts, &options)
                 .unwrap()
                 .batch(range)
                 .unwrap()
         };
-        let all = rows(Options::new(200, 1), 0..200);
-        assert_eq!(rows(Options::new(200, 1), 150..157), all.slice(150, 7));
-        assert_ne!(rows(Options::new(200, 2), 150..157), all.slice(150, 7));
+        let all = rows(SynthOptions::new(200, 1), 0..200);
+        assert_eq!(rows(SynthOptions::new(200, 1), 150..157), all.slice(150, 7));
+        assert_ne!(rows(SynthOptions::new(200, 2), 150..157), all.slice(150, 7));
     }
 }
 

@@ -4,9 +4,9 @@ use crate::support::Space;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_sql::DataFusionEngine;
-use runi_test::report::Outcome;
-use runi_test::suite::{Selection, Suite};
-use runi_test::synth::{Generator, Options};
+use runi_test::report::TestOutcome;
+use runi_test::suite::{TestSelection, TestSuite};
+use runi_test::synth::{RowGenerator, SynthOptions};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -104,14 +104,16 @@ fn the_test_fails_if_other_rows_are_set_aside_but_catches_no_mutant() {
         "",
     );
     let (workspace, pipelines) = checked(&space);
-    let suite = Suite {
+    let suite = TestSuite {
         workspace: &workspace,
         pipelines: &pipelines,
         engine: &**DataFusionEngine::shared(),
         root: space.root(),
     };
-    let case = suite.case(&suite.tests(&Selection::default())[0]).unwrap();
-    assert!(matches!(case.run(&case.pipeline), Outcome::Passed));
+    let case = suite
+        .case(&suite.tests(&TestSelection::default())[0])
+        .unwrap();
+    assert!(matches!(case.run(&case.pipeline), TestOutcome::Passed));
     let mut lenient = case.pipeline.clone();
     let NodeKind::Source(source) = &mut lenient.nodes[1].kind else {
         panic!("not a source")
@@ -320,8 +322,8 @@ fn many_texts_at_a_time_are_the_same_as_few() {
     let space = space(
         "Contract: C\n  name string @pii(name)\n  email string @required @format(email)\n  first_name string @length(max=7)\n",
     );
-    let (contracts, options) = (checked(&space).0.contracts(), Options::new(1100, 3));
-    let generator = Generator::new("C", &contracts, &options).unwrap();
+    let (contracts, options) = (checked(&space).0.contracts(), SynthOptions::new(1100, 3));
+    let generator = RowGenerator::new("C", &contracts, &options).unwrap();
     assert_eq!(
         generator.batch(0..1100).unwrap().slice(900, 200),
         generator.batch(900..1100).unwrap()

@@ -7,7 +7,7 @@ use jsonwebtoken::{
     Algorithm, DecodingKey, Validation, decode, decode_header, get_current_timestamp,
 };
 use runi_api::v1::Provider;
-use runi_lang::workspace::manifest::Identity;
+use runi_lang::workspace::manifest::KeylessIdentity;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::fmt::Display;
@@ -302,7 +302,7 @@ fn account_name(
 ) -> Result<String, IdTokenError> {
     let name_claim = or(
         &provider.name_claim,
-        if provider.issuer == Identity::GITHUB {
+        if provider.issuer == KeylessIdentity::GITHUB {
             "repository"
         } else {
             "email"

@@ -7,7 +7,7 @@ use crate::store::table::{Protobuf, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::{self as api, Run, RunSummary};
 use runi_catalog::{Catalog, Dataset, RunOutcomes};
-use runi_model::record::{RunRecord, Written};
+use runi_model::record::{RunRecord, WrittenOutput};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use std::time::SystemTime;
 
 pub(crate) const DELIVERED: Table<DeliveryRecord> = Table::new("delivered/");
 pub(crate) const RESULTS: Table<RunSummary, Protobuf> = Table::new("results/");
-const WRITTEN: Table<Vec<Written>> = Table::new("written/");
+const WRITTEN: Table<Vec<WrittenOutput>> = Table::new("written/");
 
 /// How many outputs of a scenario its readers learn of. A scenario with intervals can have a new
 /// path in each run.

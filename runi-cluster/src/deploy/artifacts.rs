@@ -12,7 +12,7 @@ use crate::store::{Barn, BarnError, Transaction};
 use crate::util::{DAY, blocking};
 use bytes::Bytes;
 use runi_api::v1 as api;
-use runi_lang::workspace::manifest::{self, KeyOwner, Policy, Purpose, TrustedKey};
+use runi_lang::workspace::manifest::{self, KeyOwner, SignaturePurpose, TrustSettings, TrustedKey};
 use runi_model::sql::SqlEngine;
 use runi_sbom::{
     Artifact, ArtifactReference, ArtifactSigner, Attestation, SigningKey, TrustPolicy,
@@ -76,12 +76,12 @@ fn open(archive: &[u8], trust: &TrustPolicy) -> Result<(Artifact, TempDir, Verif
     Ok((artifact, directory, verification))
 }
 
-fn trust(keys: BTreeMap<String, TrustedKey>, policy: Policy) -> TrustPolicy {
+fn trust(keys: BTreeMap<String, TrustedKey>, policy: TrustSettings) -> TrustPolicy {
     let today = runi_model::scalar::Date::from_unix(chrono::Utc::now().timestamp());
     TrustPolicy {
         workspace: None,
         keys,
-        purpose: Purpose::Artifacts,
+        purpose: SignaturePurpose::Artifacts,
         policy,
         trusted_root: None,
         today,
@@ -280,10 +280,10 @@ impl ArtifactStore {
         let owner = KeyOwner::Key {
             public: self.own_key()?.public().to_base64(),
         };
-        let policy = Policy {
+        let policy = TrustSettings {
             require: BTreeSet::new(),
             allow_uncommitted: true,
-            ..Policy::default()
+            ..TrustSettings::default()
         };
         let keys = BTreeMap::from([(OWN_KEY.to_owned(), TrustedKey::new(owner))]);
         blocking(move || {

@@ -7,16 +7,16 @@ use crate::store::table::{Key, Table};
 use runi_api::v1::action::Kind;
 use runi_api::v1::{Action, Plan, Resources, Run, StepLimits};
 use runi_catalog::{Catalog, place};
-use runi_lang::workspace::files::{Role, Scope};
+use runi_lang::workspace::files::{FileRole, WorkspaceScope};
 use runi_lang::workspace::herd::{self, Herd};
-use runi_lang::workspace::manifest::{self, Environment, Manifest, SecretSource};
+use runi_lang::workspace::manifest::{self, Environment, SecretSource, WorkspaceManifest};
 use runi_model::document::DocumentVersion;
-use runi_model::graph::Graph;
+use runi_model::graph::ScenarioGraph;
 use runi_model::interval::IntervalUnit;
 use runi_model::ir::{
-    AlertEvent, DEFAULT_MEMORY, Pipeline, Resources as Needed, SinkNode, is_bucket,
+    AlertEvent, DEFAULT_MEMORY, Pipeline, ResourceRequest as Needed, SinkNode, is_bucket,
 };
-use runi_model::schedule::{Schedule, Trigger};
+use runi_model::schedule::{Schedule, ScheduleTrigger};
 use runi_sbom::{Artifact, ArtifactError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -191,14 +191,14 @@ impl DeclaredState {
         }
 
         // An artifact also has the data of tests, which can have any name.
-        let scope = Scope::of(&manifest);
+        let scope = WorkspaceScope::of(&manifest);
         let read = files
             .keys()
-            .filter(|path| scope.role(path) == Some(Role::Herd))
+            .filter(|path| scope.role(path) == Some(FileRole::Herd))
             .filter_map(|path| herd::read(path, &text(path)).herd);
         let herds = read.map(|herd| (herd.name.clone(), herd)).collect();
 
-        let graph = Graph::new(
+        let graph = ScenarioGraph::new(
             pipelines
                 .iter()
                 .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
@@ -246,7 +246,7 @@ impl DeclaredState {
         );
 
         let obstacle = pipelines.iter().find_map(|pipeline| {
-            let plugin = pipeline.plugins().find(|plugin| matches!(plugin.program, runi_model::ir::Program::Command(_)))?;
+            let plugin = pipeline.plugins().find(|plugin| matches!(plugin.program, runi_model::ir::PluginProgram::Command(_)))?;
             let why = "is a program, and a cluster does not start programs; build it as a WebAssembly component";
             Some(format!("`{}` uses the plugin `{}`, which {why}", pipeline.slug, plugin.name))
         });
@@ -415,7 +415,7 @@ fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet
         pipeline
             .schedule
             .as_ref()
-            .is_some_and(|schedule| schedule.trigger == Trigger::Inputs)
+            .is_some_and(|schedule| schedule.trigger == ScheduleTrigger::Inputs)
     };
     let readers = pipelines.iter().map(|pipeline| {
         (
@@ -432,7 +432,7 @@ fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet
                 .collect(),
         )
     });
-    let graph = Graph::new(readers.chain(writers));
+    let graph = ScenarioGraph::new(readers.chain(writers));
 
     let mut followed: BTreeMap<usize, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
     for at in 0..pipelines.len() {
@@ -531,7 +531,11 @@ fn remove_origins(value: &mut Value) {
 }
 
 /// The keys that a scenario needs, and what its databases and object stores require.
-fn secrets(pipeline: &Pipeline, manifest: &Manifest, environment: &str) -> BTreeMap<String, bool> {
+fn secrets(
+    pipeline: &Pipeline,
+    manifest: &WorkspaceManifest,
+    environment: &str,
+) -> BTreeMap<String, bool> {
     let Some(environment) = manifest.environments.get(environment) else {
         return BTreeMap::new();
     };

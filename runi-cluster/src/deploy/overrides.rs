@@ -14,7 +14,7 @@ use prost_types::Timestamp;
 use runi_api::v1::{Override, Overrides, Run};
 use runi_lang::workspace::OpenError;
 use runi_lang::workspace::herd::{Herd, parse_cpu};
-use runi_model::ir::Resources;
+use runi_model::ir::ResourceRequest;
 use runi_model::size::parse_bytes;
 use runi_sbom::{CompiledArtifact, ContentsError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -189,8 +189,8 @@ pub(crate) fn check_limits(
         herd.map(|herd| herd.quotas.clone()).unwrap_or_default(),
     );
     let quota = match (
-        Resources::divide_cpu(&slices, quotas.cpu_milli),
-        Resources::divide_memory(&slices, quotas.memory_bytes),
+        ResourceRequest::divide_cpu(&slices, quotas.cpu_milli),
+        ResourceRequest::divide_memory(&slices, quotas.memory_bytes),
     ) {
         (None, _) => format!("{}m of CPU", quotas.cpu_milli.unwrap_or_default()),
         (_, None) => format!(

@@ -6,9 +6,9 @@ use crate::deploy::deployment::{FailureWebhooks, deployment_key};
 use crate::store::BarnError;
 use runi_api::v1::Run;
 use runi_api::v1::run::State;
-use runi_lang::workspace::herd::Network;
+use runi_lang::workspace::herd::NetworkPolicy;
 use runi_model::ir::AlertEvent;
-use runi_model::record::{Alert, RunRecord, RunStatus};
+use runi_model::record::{AlertPayload, RunRecord, RunStatus};
 use runi_telemetry::EndCause;
 use url::Url;
 
@@ -50,7 +50,7 @@ impl RunManager {
             run.ended.unwrap_or_default().to_string(),
             std::slice::from_ref(&run.reason),
         );
-        let alert = Alert {
+        let alert = AlertPayload {
             run_id: &run.id,
             scenario: &scenario,
             environment: &run.environment,
@@ -74,7 +74,7 @@ impl RunManager {
     }
 }
 
-fn allows(network: &Network, address: &str) -> bool {
+fn allows(network: &NetworkPolicy, address: &str) -> bool {
     let Ok(url) = Url::parse(address) else {
         return false;
     };
@@ -85,13 +85,13 @@ fn allows(network: &Network, address: &str) -> bool {
     // Two parsers must not find different hosts in it.
     let is_plain = !address.contains(['\\', '@']);
     match network {
-        Network::Nothing => false,
-        Network::Hosts(hosts) => {
+        NetworkPolicy::Nothing => false,
+        NetworkPolicy::Hosts(hosts) => {
             is_plain
                 && wanted.is_some_and(|wanted| {
                     hosts.iter().any(|host| host.eq_ignore_ascii_case(&wanted))
                 })
         }
-        Network::Everything => true,
+        NetworkPolicy::Everything => true,
     }
 }

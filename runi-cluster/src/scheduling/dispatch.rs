@@ -10,7 +10,7 @@ use crate::store::runs::{RUNS, put_run};
 use crate::store::{BarnError, Transaction};
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Order, Run, order};
-use runi_lang::workspace::herd::Network;
+use runi_lang::workspace::herd::NetworkPolicy;
 use runi_telemetry::WorkSummary;
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(crate) struct RunAssignment {
     /// The secret references, and whether each is generated if missing.
     pub secrets: BTreeMap<String, bool>,
     pub outputs: String,
-    pub network: Network,
+    pub network: NetworkPolicy,
     pub doubts: Vec<String>,
     pub written: Vec<String>,
 }
@@ -104,9 +104,9 @@ pub(crate) async fn dispatch(
 
     let key = controller.vault.file_key(&run.herd).to_vec().into();
     let (network, hosts) = match network {
-        Network::Nothing => (false, Vec::new()),
-        Network::Hosts(hosts) => (false, hosts),
-        Network::Everything => (true, Vec::new()),
+        NetworkPolicy::Nothing => (false, Vec::new()),
+        NetworkPolicy::Hosts(hosts) => (false, hosts),
+        NetworkPolicy::Everything => (true, Vec::new()),
     };
     let token = controller
         .auth

@@ -84,9 +84,9 @@ pub(crate) fn new_run(
 
 fn priority(deployed: &DeployedScenario) -> Priority {
     match deployed.resources.unwrap_or_default().priority {
-        ir::Priority::Low => Priority::Low,
-        ir::Priority::Normal => Priority::Normal,
-        ir::Priority::High => Priority::High,
+        ir::RunPriority::Low => Priority::Low,
+        ir::RunPriority::Normal => Priority::Normal,
+        ir::RunPriority::High => Priority::High,
     }
 }
 

@@ -13,7 +13,7 @@ use crate::store::table::TableRow;
 use crate::util::{blocking, now};
 use prost_types::Timestamp;
 use runi_api::v1::{AuditRecord, Evidence, Exhibit, ExhibitRow};
-use runi_lang::privacy::{Exposure, FieldOutput, PrivacyReport};
+use runi_lang::privacy::{FieldExposure, FieldOutput, PrivacyReport};
 use runi_model::record::RunRecord;
 use runi_model::scalar::Date;
 use runi_sbom::CompiledArtifact;
@@ -502,12 +502,12 @@ async fn personal_data(
 
 fn shows(output: &FieldOutput) -> String {
     match &output.exposure {
-        Exposure::Masked { mask } => format!("the mask `{}`", mask.name()),
-        Exposure::Readable { .. } => "the value".to_owned(),
-        Exposure::Released(_) => "what a step has released".to_owned(),
-        Exposure::Presence => "whether it has a value".to_owned(),
-        Exposure::Quarantine { raw: true } => "the value in invalid rows".to_owned(),
-        Exposure::Quarantine { raw: false } => "`***` in invalid rows".to_owned(),
+        FieldExposure::Masked { mask } => format!("the mask `{}`", mask.name()),
+        FieldExposure::Readable { .. } => "the value".to_owned(),
+        FieldExposure::Released(_) => "what a step has released".to_owned(),
+        FieldExposure::Presence => "whether it has a value".to_owned(),
+        FieldExposure::Quarantine { raw: true } => "the value in invalid rows".to_owned(),
+        FieldExposure::Quarantine { raw: false } => "`***` in invalid rows".to_owned(),
     }
 }
 

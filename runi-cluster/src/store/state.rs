@@ -102,7 +102,7 @@ pub(super) struct StateReader {
 
 impl StateReader {
     pub(super) fn position(&self) -> io::Result<AppliedState> {
-        read_position(
+        read_checkpoint(
             &self
                 .database
                 .begin_read()
@@ -212,7 +212,7 @@ pub(super) fn entries_with<'a>(
     Ok(entries)
 }
 
-fn read_position(table: &impl ReadableTable<(), &'static [u8]>) -> io::Result<AppliedState> {
+fn read_checkpoint(table: &impl ReadableTable<(), &'static [u8]>) -> io::Result<AppliedState> {
     match table.get(()).map_err(other)? {
         Some(stored) => AppliedState::decode(stored.value()),
         None => Ok(AppliedState {
@@ -253,7 +253,7 @@ impl StateMachine {
         let change = database.begin_write().map_err(other)?;
         let position = {
             let mut table = change.open_table(POSITION).map_err(other)?;
-            let position = read_position(&table)?;
+            let position = read_checkpoint(&table)?;
             // Even an empty state has a position, so that it can be copied.
             table
                 .insert(
@@ -507,7 +507,7 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
             .map_err(other)?
             .open_table(POSITION)
             .map_err(other)?;
-        self.position = read_position(&table)?;
+        self.position = read_checkpoint(&table)?;
         self.position
             .servers
             .nodes()

@@ -25,7 +25,7 @@ pub(crate) fn in_use<K: Ord, V>(
 
 /// How to log in to a database.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Login {
+pub struct DatabaseLogin {
     /// Such as `postgres://user@host:5432/database`, without a password.
     pub url: String,
     /// The reference of the secret that is the password.

@@ -3,19 +3,19 @@
 //! Only a few partitions are open at a time, so that their number does not decide how much memory and how many file handles a run needs. The
 //! rows of all others wait in a few files, which are then divided in the same way.
 
-use super::partition::{Partition, partitions};
-use super::staging::Staging;
+use super::partition::{PartitionValues, partitions};
+use super::staging::StagingArea;
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchReader, UInt32Array};
 use arrow::compute::take_arrays;
 use arrow::datatypes::FieldRef;
 use arrow::ipc::reader::FileReader;
 use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
-use runi_formats::Encoding;
+use runi_formats::FileEncoding;
 use runi_formats::encode::columns::conform;
-use runi_formats::encode::{EncodeError, Encoded, Encoder, Output};
+use runi_formats::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput};
 use runi_io::secret::FileKey;
 use runi_io::{StorageError, temp};
-use runi_model::ir::Format;
+use runi_model::ir::StorageFormat;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
@@ -38,18 +38,18 @@ pub(crate) struct DataFiles {
     /// The table or the directory, for errors.
     path: PathBuf,
     fields: Vec<FieldRef>,
-    encoding: Encoding,
+    encoding: FileEncoding,
     /// The positions of the columns whose values choose the partition.
     partitioned_by: Vec<usize>,
-    open: BTreeMap<Partition, OpenFile>,
+    open: BTreeMap<PartitionValues, OpenDataFile>,
     /// The rows of further partitions, by a hash of the partition. They are written when the others are complete.
-    waiting: BTreeMap<u64, OpenFile>,
+    waiting: BTreeMap<u64, OpenDataFile>,
     /// How many files with waiting rows were read. It is a part of the hash, so that each of them is divided in another way.
     round: u64,
 }
 
-struct OpenFile {
-    encoder: Box<dyn Encoder>,
+struct OpenDataFile {
+    encoder: Box<dyn FileEncoder>,
     staged: PathBuf,
     rows: u64,
 }
@@ -57,7 +57,7 @@ struct OpenFile {
 /// A complete file.
 #[derive(Debug)]
 pub(crate) struct WrittenFile {
-    pub(crate) partition: Partition,
+    pub(crate) partition: PartitionValues,
     pub(crate) staged: PathBuf,
     pub(crate) rows: u64,
     pub(crate) bytes: u64,
@@ -73,7 +73,7 @@ impl fmt::Debug for DataFiles {
     }
 }
 
-impl OpenFile {
+impl OpenDataFile {
     /// Adds the rows at these positions, which must not repeat. `None` stands for all rows.
     fn write(
         &mut self,
@@ -100,7 +100,7 @@ impl DataFiles {
         path: &Path,
         fields: Vec<FieldRef>,
         partitioned_by: &[String],
-        encoding: Encoding,
+        encoding: FileEncoding,
     ) -> Self {
         let position = |name: &String| fields.iter().position(|field| field.name() == name);
         Self {
@@ -118,7 +118,7 @@ impl DataFiles {
     pub(crate) fn write(
         &mut self,
         batch: &RecordBatch,
-        staging: &mut Staging,
+        staging: &mut StagingArea,
     ) -> Result<(), StorageError> {
         let rows = batch.num_rows();
         if rows == 0 {
@@ -169,7 +169,7 @@ impl DataFiles {
     /// Completes the files and syncs them to the disk. They are sorted by partition, so that the batches do not decide their order.
     pub(crate) fn finish(
         mut self,
-        staging: &mut Staging,
+        staging: &mut StagingArea,
     ) -> Result<Vec<WrittenFile>, StorageError> {
         let (mut files, mut unread) = (Vec::new(), Vec::new());
         loop {
@@ -181,7 +181,7 @@ impl DataFiles {
             let waiting = self.complete(
                 waiting
                     .into_values()
-                    .map(|file| (Partition::default(), file)),
+                    .map(|file| (PartitionValues::default(), file)),
             )?;
             unread.extend(waiting.into_iter().map(|file| file.staged));
 
@@ -204,10 +204,10 @@ impl DataFiles {
     /// Writes a file that has all columns, but no rows.
     pub(crate) fn empty_file(
         &self,
-        staging: &mut Staging,
+        staging: &mut StagingArea,
     ) -> Result<Vec<WrittenFile>, StorageError> {
         self.complete([(
-            Partition::default(),
+            PartitionValues::default(),
             self.create(&self.encoding, &self.fields, staging)?,
         )])
     }
@@ -219,15 +219,15 @@ impl DataFiles {
     /// Completes several files at once, because most of the time is needed to wait for the disk.
     fn complete(
         &self,
-        open: impl IntoIterator<Item = (Partition, OpenFile)>,
+        open: impl IntoIterator<Item = (PartitionValues, OpenDataFile)>,
     ) -> Result<Vec<WrittenFile>, StorageError> {
         let complete = |partition,
-                        OpenFile {
+                        OpenDataFile {
                             encoder,
                             staged,
                             rows,
                         }| {
-            let Encoded { bytes, digest } = encoder.finish()?;
+            let EncodedFile { bytes, digest } = encoder.finish()?;
             Ok(WrittenFile {
                 partition,
                 staged,
@@ -243,7 +243,7 @@ impl DataFiles {
             };
             let threads = open.into_iter().map(start).collect::<Result<Vec<_>, _>>();
             let mut files = Vec::new();
-            for thread in threads.map_err(StorageError::engine("cannot start a writer"))? {
+            for thread in threads.map_err(StorageError::context("cannot start a writer"))? {
                 let file = thread.join().map_err(|_| {
                     StorageError::bug("cannot write a partition", "the writer panicked")
                 })?;
@@ -253,7 +253,7 @@ impl DataFiles {
         })
     }
 
-    fn check_name(&self, partition: &Partition) -> Result<(), StorageError> {
+    fn check_name(&self, partition: &PartitionValues) -> Result<(), StorageError> {
         let directories = partition.directory();
         let Some(directory) = directories
             .split('/')
@@ -271,15 +271,15 @@ impl DataFiles {
 
     fn create(
         &self,
-        encoding: &Encoding,
+        encoding: &FileEncoding,
         fields: &[FieldRef],
-        staging: &mut Staging,
-    ) -> Result<OpenFile, StorageError> {
+        staging: &mut StagingArea,
+    ) -> Result<OpenDataFile, StorageError> {
         let (staged, file) = staging.create()?;
         let encoder = encoding
-            .encoder(fields, Output::new(file))
+            .encoder(fields, HashingOutput::new(file))
             .map_err(|error| self.failed(error))?;
-        Ok(OpenFile {
+        Ok(OpenDataFile {
             encoder,
             staged,
             rows: 0,
@@ -295,22 +295,22 @@ impl DataFiles {
             .collect()
     }
 
-    fn hash(&self, partition: &Partition) -> u64 {
+    fn hash(&self, partition: &PartitionValues) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.round, partition).hash(&mut hasher);
         hasher.finish() % WAITING
     }
 
     fn is_parquet(&self) -> bool {
-        matches!(self.encoding.location.format, Format::Parquet { .. })
+        matches!(self.encoding.location.format, StorageFormat::Parquet { .. })
     }
 
     /// Rows of an encrypted sink are also encrypted while they wait. Those of other formats can have types that Parquet lacks.
-    fn waiting_encoding(&self) -> Encoding {
+    fn waiting_encoding(&self) -> FileEncoding {
         if self.is_parquet() {
             self.encoding.clone()
         } else {
-            Encoding::plain(Format::Arrow)
+            FileEncoding::plain(StorageFormat::Arrow)
         }
     }
 

@@ -5,9 +5,9 @@ use arrow::compute::filter_record_batch;
 use arrow::datatypes::FieldRef;
 use runi_io::StorageError;
 use runi_io::batches::without_nulls;
-use runi_io::keys::{Identities, PARTITIONS, Partitions, ranks};
+use runi_io::keys::{KeyIdentities, KeyPartitions, PARTITIONS, ranks};
 use runi_io::sink::SinkSpec;
-use runi_model::contract::Duplicates;
+use runi_model::contract::DuplicatePolicy;
 use runi_model::ir::WriteMode;
 use rustc_hash::FxHashMap;
 use std::fmt;
@@ -20,18 +20,18 @@ const BUDGET: usize = 48 << 20;
 const AT_ONCE: usize = 4 << 20;
 
 /// Keys, each with the rank of its new row. They are hashes already, so a simple hasher is enough.
-pub(crate) type KeySet = FxHashMap<u128, u64>;
+pub(crate) type RankedKeySet = FxHashMap<u128, u64>;
 
 /// Keys that are searched in a table. Most rows have none of them, and a filter with one bit for each key says so faster than the map.
 #[derive(Debug)]
 pub(crate) struct WantedKeys {
-    keys: KeySet,
+    keys: RankedKeySet,
     /// Its length is a power of 2.
     filter: Vec<u64>,
 }
 
 /// A row that has one of the wanted keys.
-pub(crate) struct Match {
+pub(crate) struct KeyMatch {
     pub(crate) row: usize,
     pub(crate) key: u128,
     /// Whether its rank is greater than that of the new row.
@@ -39,7 +39,7 @@ pub(crate) struct Match {
 }
 
 impl WantedKeys {
-    pub(crate) fn new(keys: KeySet) -> Self {
+    pub(crate) fn new(keys: RankedKeySet) -> Self {
         // With at least 32 bits for each key, at most 3 % of the other rows pass the filter.
         let mut filter = vec![0; (keys.len() / 2).next_power_of_two()];
         for key in keys.keys() {
@@ -69,8 +69,8 @@ pub(crate) struct NewKeys {
     fields: Vec<FieldRef>,
     /// The column that decides whether a new row replaces one with the same key. It is the last of `fields`.
     order: Option<usize>,
-    identities: Identities,
-    partitions: Partitions,
+    identities: KeyIdentities,
+    partitions: KeyPartitions,
     /// The first partition whose keys were not returned yet.
     next: usize,
 }
@@ -129,8 +129,8 @@ impl NewKeys {
             .cloned()
             .collect();
         let (identities, partitions) = (
-            Identities::new(types)?,
-            Partitions::new(usize::from(order.is_some()), BUDGET, dir),
+            KeyIdentities::new(types)?,
+            KeyPartitions::new(usize::from(order.is_some()), BUDGET, dir),
         );
 
         Ok(Some(Self {
@@ -164,7 +164,7 @@ impl NewKeys {
         let ranks = self
             .order
             .and_then(|at| batch.columns().get(at))
-            .map(|column| ranks(column, Duplicates::KeepLast))
+            .map(|column| ranks(column, DuplicatePolicy::KeepLast))
             .transpose()?;
         let mut entries = self.partitions.batch();
         for (row, identity) in self.identities.compute(&columns)?.into_iter().enumerate() {
@@ -178,7 +178,7 @@ impl NewKeys {
 
     /// Returns the next keys that fit into memory, or `None` at the end.
     pub(crate) fn next_keys(&mut self) -> Result<Option<WantedKeys>, StorageError> {
-        let mut keys = KeySet::default();
+        let mut keys = RankedKeySet::default();
         while self.next < PARTITIONS && keys.len() < AT_ONCE {
             keys.extend(
                 self.partitions
@@ -196,15 +196,15 @@ impl NewKeys {
         &self,
         keys: &WantedKeys,
         columns: &[ArrayRef],
-    ) -> Result<Vec<Match>, StorageError> {
+    ) -> Result<Vec<KeyMatch>, StorageError> {
         let (key, order) = columns.split_at(self.columns.len());
         let ranks = order
             .first()
-            .map(|column| ranks(column, Duplicates::KeepLast))
+            .map(|column| ranks(column, DuplicatePolicy::KeepLast))
             .transpose()?;
         let matched = |(row, key): (usize, Option<u128>)| {
             let new = keys.rank(key?)?;
-            Some(Match {
+            Some(KeyMatch {
                 row,
                 key: key?,
                 is_newer: ranks
@@ -226,7 +226,7 @@ impl NewKeys {
 
 /// Removes the last column of a batch, and the rows for which it is true. They only have keys.
 pub(crate) fn without_deleted(batch: &RecordBatch) -> Result<RecordBatch, StorageError> {
-    let error = || StorageError::engine("cannot leave out the deleted rows");
+    let error = || StorageError::context("cannot leave out the deleted rows");
     let Some((last, columns)) = batch.columns().split_last() else {
         return Ok(batch.clone());
     };

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 /// The name of each column with its value as the log of a table has it. `None` is null.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Partition(pub(crate) Vec<(String, Option<String>)>);
+pub(crate) struct PartitionValues(pub(crate) Vec<(String, Option<String>)>);
 
-impl Partition {
+impl PartitionValues {
     pub(crate) fn has(&self, column: &str) -> bool {
         self.0.iter().any(|(name, _)| name == column)
     }
@@ -42,17 +42,17 @@ impl Partition {
 }
 
 /// The positions of some rows of a batch. `None` stands for all of them.
-type Members = Option<Vec<u32>>;
+type PartitionRows = Option<Vec<u32>>;
 
 /// The rows of each partition.
 pub(crate) fn partitions(
     fields: &[FieldRef],
     columns: &[ArrayRef],
     partitioned_by: &[usize],
-) -> Result<Vec<(Partition, Members)>, ArrowError> {
+) -> Result<Vec<(PartitionValues, PartitionRows)>, ArrowError> {
     let rows = columns.first().map_or(0, |column| column.len());
     if partitioned_by.is_empty() {
-        return Ok(vec![(Partition::default(), None)]);
+        return Ok(vec![(PartitionValues::default(), None)]);
     }
 
     let chosen = partitioned_by
@@ -91,7 +91,7 @@ pub(crate) fn partitions(
             .iter()
             .zip(values)
             .map(|((name, _), value)| ((*name).clone(), value.map(str::to_owned)));
-        (Partition(named.collect()), Some(members))
+        (PartitionValues(named.collect()), Some(members))
     };
     Ok(members.into_iter().map(part).collect())
 }

@@ -1,14 +1,17 @@
 //! Files in a directory for each partition, such as `sales/day=2026-01-05/part-runi.parquet`.
 //!
-//! All partitions are one output with one claim, and one step of the publish journal. This step replaces one file after another, and then
+//! All partitions are one output with one lock, and one step of the publish journal. This step replaces one file after another, and then
 //! removes those that are outdated.
 
 use super::data_files::DataFiles;
-use super::staging::Staging;
+use super::staging::StagingArea;
 use arrow::array::RecordBatch;
-use runi_formats::Encoding;
+use runi_formats::FileEncoding;
 use runi_io::digests::digest_of;
-use runi_io::sink::{Batch, Ending, Published, Sink, SinkSpec, Staged, StagedOutput};
+use runi_io::sink::{
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, SinkSpec, SinkWriter,
+    StagedOutput,
+};
 use runi_io::{StorageError, hive};
 use runi_model::ir::{WriteMode, is_partition_file};
 use runi_model::record::NotWritten;
@@ -33,14 +36,14 @@ pub(crate) trait PartitionStore<P>: Debug + Send {
 }
 
 #[derive(Debug)]
-struct Target<P> {
+struct PartitionedTarget<P> {
     sink: String,
     path: PathBuf,
     columns: Vec<String>,
     /// Whether the partitions without new rows stay.
     keeps_others: bool,
     store: Box<dyn PartitionStore<P>>,
-    staging: Staging,
+    staging: StagingArea,
 }
 
 #[derive(Debug)]
@@ -48,23 +51,23 @@ struct OpenPartitions<P> {
     files: DataFiles,
     /// The name of the file in each partition.
     name: String,
-    target: Target<P>,
+    target: PartitionedTarget<P>,
 }
 
 #[derive(Debug)]
 struct StagedPartitions<P> {
-    published: Published,
+    published: CommittedOutput,
     files: BTreeMap<String, PathBuf>,
-    target: Target<P>,
+    target: PartitionedTarget<P>,
 }
 
-/// Opens the directory `path`, which `staging` has claimed.
+/// Opens the directory `path`, which `staging` has locked.
 pub(crate) fn open<P: Debug + 'static>(
     spec: &SinkSpec<'_>,
     path: &Path,
     store: Box<dyn PartitionStore<P>>,
-    staging: Staging,
-) -> Result<Box<dyn Sink<P>>, StorageError> {
+    staging: StagingArea,
+) -> Result<Box<dyn SinkWriter<P>>, StorageError> {
     let is_supported = matches!(spec.mode, WriteMode::Replace { by, delete: None, order: None } if by.is_empty() || by == spec.partition);
     let Some(name) = spec.location.partition_file().filter(|_| is_supported) else {
         return Err(StorageError::sink(
@@ -74,7 +77,7 @@ pub(crate) fn open<P: Debug + 'static>(
     };
 
     let (sink, columns) = (spec.name.to_owned(), spec.partition.to_vec());
-    let target = Target {
+    let target = PartitionedTarget {
         sink,
         path: path.to_owned(),
         columns,
@@ -85,7 +88,7 @@ pub(crate) fn open<P: Debug + 'static>(
     // A wrong address or other partitions fail before any row is read.
     target.existing()?;
 
-    let encoding = Encoding::of(spec);
+    let encoding = FileEncoding::of(spec);
     let files = DataFiles::new(
         spec.name,
         path,
@@ -100,7 +103,7 @@ pub(crate) fn open<P: Debug + 'static>(
     }))
 }
 
-impl<P: Debug + 'static> Target<P> {
+impl<P: Debug + 'static> PartitionedTarget<P> {
     /// The files that earlier runs have written.
     fn existing(&self) -> Result<Vec<String>, StorageError> {
         let mut names = self.store.list()?;
@@ -132,12 +135,12 @@ fn partition_of(name: &str) -> &str {
         .map_or("", |(directories, _)| directories)
 }
 
-impl<P: Debug + 'static> Sink<P> for OpenPartitions<P> {
+impl<P: Debug + 'static> SinkWriter<P> for OpenPartitions<P> {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         self.files.write(batch, &mut self.target.staging)
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged<P>, StorageError> {
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<P>, StorageError> {
         let Self {
             files,
             name,
@@ -177,7 +180,7 @@ impl<P: Debug + 'static> Sink<P> for OpenPartitions<P> {
                 .iter()
                 .map(|(name, file)| (name.as_str(), file.digest.as_str())),
         );
-        let published = Published {
+        let published = CommittedOutput {
             path: target.path.clone(),
             bytes,
             digest,
@@ -197,11 +200,11 @@ impl<P: Debug + 'static> Sink<P> for OpenPartitions<P> {
 }
 
 impl<P: Debug + 'static> StagedOutput<P> for StagedPartitions<P> {
-    fn published(&self) -> Published {
+    fn published(&self) -> CommittedOutput {
         self.published.clone()
     }
 
-    fn prepare(&mut self, _: &Batch) -> Result<P, StorageError> {
+    fn prepare(&mut self, _: &BatchIdentity) -> Result<P, StorageError> {
         self.target.staging.prepare()?;
         let written: BTreeSet<&str> = self.files.keys().map(|name| partition_of(name)).collect();
         // A partition can have a file with another name, for example with another compression.
@@ -223,19 +226,19 @@ impl<P: Debug + 'static> StagedOutput<P> for StagedPartitions<P> {
 }
 
 /// How the publish of a directory ends, given the endings of its new files.
-pub(crate) fn ending_of_all(endings: Vec<Ending>) -> Ending {
-    match endings
+pub(crate) fn combined_outcome(commit_outcomes: Vec<CommitOutcome>) -> CommitOutcome {
+    match commit_outcomes
         .into_iter()
-        .find(|ending| *ending != Ending::Published)
+        .find(|commit_outcome| *commit_outcome != CommitOutcome::Published)
     {
-        Some(Ending::NotWritten(NotWritten::Refused { .. })) => overtaken(),
-        other => other.unwrap_or(Ending::Published),
+        Some(CommitOutcome::NotWritten(NotWritten::Refused { .. })) => overtaken(),
+        other => other.unwrap_or(CommitOutcome::Published),
     }
 }
 
 /// The ending if somebody else has changed a partition. Its name may be sensitive.
-pub(crate) fn overtaken() -> Ending {
-    Ending::refused(
+pub(crate) fn overtaken() -> CommitOutcome {
+    CommitOutcome::refused(
         "was not written completely: somebody else changed a partition while the run published",
     )
 }

@@ -4,7 +4,9 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema};
 use runi_formats::FormatWriter;
 use runi_io::rows::DELETED;
-use runi_io::sink::{Batch, Published, Sink, SinkSpec, Staged, StagedOutput};
+use runi_io::sink::{
+    BatchIdentity, BoxedStagedOutput, CommittedOutput, SinkSpec, SinkWriter, StagedOutput,
+};
 use runi_io::source::local::display_path;
 use runi_io::temp::TempDirectory;
 use runi_io::{StorageError, if_found};
@@ -15,15 +17,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// As [`StagedOutput::prepare`]. It also gets the description of the complete file.
-type Prepare<P> = dyn FnMut(&Published, &Batch) -> Result<P, StorageError> + Send;
+type PrepareCommit<P> =
+    dyn FnMut(&CommittedOutput, &BatchIdentity) -> Result<P, StorageError> + Send;
 
 /// An output until it is published. Dropping it removes the staged rows, unless a publish journal needs them.
-struct Stage<P> {
+struct StagedFiles<P> {
     directory: TempDirectory,
-    prepare: Box<Prepare<P>>,
+    prepare: Box<PrepareCommit<P>>,
 }
 
-impl<P> Debug for Stage<P> {
+impl<P> Debug for StagedFiles<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Stage")
             .field("directory", &self.directory)
@@ -36,12 +39,12 @@ pub(crate) fn sink<P: Debug + 'static>(
     writer: FormatWriter,
     directory: TempDirectory,
     address: String,
-    prepare: impl FnMut(&Published, &Batch) -> Result<P, StorageError> + Send + 'static,
-) -> Box<dyn Sink<P>> {
+    prepare: impl FnMut(&CommittedOutput, &BatchIdentity) -> Result<P, StorageError> + Send + 'static,
+) -> Box<dyn SinkWriter<P>> {
     Box::new(OpenRows {
         writer,
         address,
-        stage: Stage {
+        stage: StagedFiles {
             directory,
             prepare: Box::new(prepare),
         },
@@ -52,22 +55,22 @@ pub(crate) fn sink<P: Debug + 'static>(
 struct OpenRows<P> {
     writer: FormatWriter,
     address: String,
-    stage: Stage<P>,
+    stage: StagedFiles<P>,
 }
 
-impl<P: Debug + 'static> Sink<P> for OpenRows<P> {
+impl<P: Debug + 'static> SinkWriter<P> for OpenRows<P> {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         self.writer.write(batch)
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged<P>, StorageError> {
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<P>, StorageError> {
         let Self {
             writer,
             address,
             stage,
         } = *self;
         Ok(Box::new(FinishedRows {
-            published: Published {
+            published: CommittedOutput {
                 path: address.into(),
                 ..writer.finish()?
             },
@@ -78,16 +81,16 @@ impl<P: Debug + 'static> Sink<P> for OpenRows<P> {
 
 #[derive(Debug)]
 struct FinishedRows<P> {
-    published: Published,
-    stage: Stage<P>,
+    published: CommittedOutput,
+    stage: StagedFiles<P>,
 }
 
 impl<P: Debug + 'static> StagedOutput<P> for FinishedRows<P> {
-    fn published(&self) -> Published {
+    fn published(&self) -> CommittedOutput {
         self.published.clone()
     }
 
-    fn prepare(&mut self, batch: &Batch) -> Result<P, StorageError> {
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<P, StorageError> {
         (self.stage.prepare)(&self.published, batch)
     }
 

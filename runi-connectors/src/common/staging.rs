@@ -1,7 +1,7 @@
 //! The unpublished files of an output.
 
 use runi_io::StorageError;
-use runi_io::commit::{Claim, Claims};
+use runi_io::commit::{OutputLock, OutputLocks};
 use runi_io::sink::SinkSpec;
 use runi_io::temp::{TempList, create_in, remove};
 use std::fmt::Debug;
@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The claim of an output, and its files that no reader sees yet. Dropping it removes them, unless a publish journal needs them.
+/// The lock of an output, and its files that no reader sees yet. Dropping it removes them, unless a publish journal needs them.
 #[derive(Debug)]
-pub(crate) struct Staging {
+pub(crate) struct StagingArea {
     /// The workspace of the run.
     root: PathBuf,
     target: PathBuf,
@@ -22,8 +22,8 @@ pub(crate) struct Staging {
     /// Whether a publish journal needs the files.
     is_needed: bool,
     uploads: Option<Box<dyn StagedUploads>>,
-    claim: Arc<Claim>,
-    claims: Claims,
+    output_lock: Arc<OutputLock>,
+    output_locks: OutputLocks,
     list: TempList,
     interrupt: Arc<AtomicBool>,
 }
@@ -34,8 +34,8 @@ pub(crate) trait StagedUploads: Debug + Send + Sync {
     fn withdraw(&self) -> Result<(), StorageError>;
 }
 
-impl Staging {
-    /// As [`Staging::open`], for a sink.
+impl StagingArea {
+    /// As [`StagingArea::open`], for a sink.
     pub(crate) fn of(
         spec: &SinkSpec<'_>,
         target: &Path,
@@ -44,20 +44,20 @@ impl Staging {
         Self::open(
             spec.root,
             Arc::clone(&spec.interrupt),
-            spec.claims.clone(),
+            spec.output_locks.clone(),
             target,
             place,
         )
     }
 
-    /// Claims `target` for a run. The files will be beside those in `place`.
+    /// Locks `target` for a run. The files will be beside those in `place`.
     ///
     /// # Errors
-    /// As [`Claims::take`].
+    /// As [`OutputLocks::take`].
     pub(crate) fn open(
         root: &Path,
         interrupt: Arc<AtomicBool>,
-        claims: Claims,
+        output_locks: OutputLocks,
         target: &Path,
         place: &Path,
     ) -> Result<Self, StorageError> {
@@ -67,7 +67,7 @@ impl Staging {
         let mut list = TempList::create(&root)?;
         // A killed run may belong to another workspace, whose database connections are unknown.
         let recovery = crate::registration::file_connectors();
-        let claim = claims.take(&root, target, place, &mut list, &recovery)?;
+        let output_lock = output_locks.take(&root, target, place, &mut list, &recovery)?;
 
         let (target, place) = (target.to_owned(), place.to_owned());
         Ok(Self {
@@ -77,8 +77,8 @@ impl Staging {
             files: Vec::new(),
             is_needed: false,
             uploads: None,
-            claim,
-            claims,
+            output_lock,
+            output_locks,
             list,
             interrupt,
         })
@@ -86,7 +86,7 @@ impl Staging {
 
     /// Call this before the run decides to publish.
     pub(crate) fn prepare(&mut self) -> Result<(), StorageError> {
-        self.claim.name_workspace(&self.root)
+        self.output_lock.name_workspace(&self.root)
     }
 
     /// Whether a publish journal needs the files from now on.
@@ -103,7 +103,7 @@ impl Staging {
 
     /// Where the files are.
     pub(crate) fn directory(&self) -> &Path {
-        self.claim.path.parent().unwrap_or(&self.place)
+        self.output_lock.path.parent().unwrap_or(&self.place)
     }
 
     /// Creates an empty file.
@@ -114,7 +114,7 @@ impl Staging {
         if self.interrupt.load(Relaxed) {
             return Err(StorageError::Interrupted);
         }
-        let path = self.claim.staged_path();
+        let path = self.output_lock.staged_path();
         self.list.add(&path)?;
         let file = create_in(&self.place, |_| {
             OpenOptions::new().create_new(true).write(true).open(&path)
@@ -125,7 +125,7 @@ impl Staging {
     }
 }
 
-impl Drop for Staging {
+impl Drop for StagingArea {
     fn drop(&mut self) {
         if let Some(uploads) = self.uploads.take()
             && let Err(error) = uploads.withdraw()
@@ -139,16 +139,19 @@ impl Drop for Staging {
                 .filter(|path| remove(path).is_err())
                 .count()
                 > 0;
-        let is_released = self.claims.release(&self.target, self.is_needed);
+        let is_released = self.output_locks.release(&self.target, self.is_needed);
         self.list.is_needed = is_left || !is_released;
     }
 }
 
 /// The files for an object store are staged in the workspace.
-pub(crate) fn remote_staging(spec: &SinkSpec<'_>, target: &Path) -> Result<Staging, StorageError> {
+pub(crate) fn remote_staging(
+    spec: &SinkSpec<'_>,
+    target: &Path,
+) -> Result<StagingArea, StorageError> {
     let place = spec
         .root
         .canonicalize()
         .map_err(StorageError::io("read", spec.root))?;
-    Staging::of(spec, target, &place)
+    StagingArea::of(spec, target, &place)
 }

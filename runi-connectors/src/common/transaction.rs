@@ -6,7 +6,7 @@
 
 use super::connections::{InUse, in_use};
 use runi_io::StorageError;
-use runi_io::sink::Ending;
+use runi_io::sink::CommitOutcome;
 use runi_model::lock;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -44,7 +44,7 @@ pub(crate) trait TransactionDriver {
         &self,
         connection: &mut Self::Connection,
         load: &Self::Change,
-    ) -> Result<Ending, StorageError>;
+    ) -> Result<CommitOutcome, StorageError>;
 
     /// `load` is any load of the transaction.
     fn commit(connection: Self::Connection, load: &Self::Change) -> Result<(), StorageError>;
@@ -69,7 +69,7 @@ pub(crate) struct RunTransaction<C> {
 struct OpenTransaction<C> {
     connection: C,
     /// By load ID.
-    outcomes: BTreeMap<String, Ending>,
+    outcomes: BTreeMap<String, CommitOutcome>,
 }
 
 impl<C> Transactions<C> {
@@ -93,7 +93,7 @@ impl<C> Transactions<C> {
         key: TransactionKey,
         id: String,
         begin: impl FnOnce() -> Result<C, StorageError>,
-        apply: impl FnOnce(&mut C) -> Result<Ending, StorageError>,
+        apply: impl FnOnce(&mut C) -> Result<CommitOutcome, StorageError>,
     ) -> Result<Arc<RunTransaction<C>>, StorageError> {
         let transaction = in_use(&self.0, key, || {
             Ok(RunTransaction {
@@ -125,7 +125,7 @@ impl<C> Transactions<C> {
         &self,
         driver: &D,
         loads: &[D::Change],
-    ) -> Vec<Result<Ending, StorageError>> {
+    ) -> Vec<Result<CommitOutcome, StorageError>> {
         let mut results = BTreeMap::new();
         let mut groups: BTreeMap<TransactionKey, Vec<_>> = BTreeMap::new();
         for (index, load) in loads.iter().enumerate() {
@@ -153,7 +153,7 @@ impl<C> Transactions<C> {
         driver: &D,
         key: &TransactionKey,
         loads: &[&D::Change],
-    ) -> Vec<Result<Ending, StorageError>> {
+    ) -> Vec<Result<CommitOutcome, StorageError>> {
         let transaction = lock(&self.0).get(key).and_then(Weak::upgrade);
         let committed = match transaction.and_then(|transaction| transaction.end::<D>(loads)) {
             Some(outcomes) => Ok(outcomes),
@@ -182,7 +182,7 @@ impl<C> RunTransaction<C> {
     fn end<D: TransactionDriver<Connection = C>>(
         &self,
         loads: &[&D::Change],
-    ) -> Option<Vec<Ending>> {
+    ) -> Option<Vec<CommitOutcome>> {
         let open = lock(&self.open).take()?;
         let committed = open.commit::<D>(loads);
         self.is_open.store(false, Relaxed);
@@ -194,7 +194,7 @@ impl<C> OpenTransaction<C> {
     fn commit<D: TransactionDriver<Connection = C>>(
         mut self,
         loads: &[&D::Change],
-    ) -> Option<Vec<Ending>> {
+    ) -> Option<Vec<CommitOutcome>> {
         let outcomes = loads
             .iter()
             .map(|load| self.outcomes.remove(&D::id(load)))
@@ -212,15 +212,15 @@ impl<C> OpenTransaction<C> {
 fn replay<D: TransactionDriver>(
     driver: &D,
     loads: &[&D::Change],
-) -> Result<Vec<Ending>, StorageError> {
+) -> Result<Vec<CommitOutcome>, StorageError> {
     let Some(first) = loads.first() else {
         return Ok(Vec::new());
     };
     let rejection =
-        |error| refusal(error).map(|why| Ending::refused(format!("was not written: {why}")));
+        |error| refusal(error).map(|why| CommitOutcome::refused(format!("was not written: {why}")));
 
     // Not every database has savepoints, so a rejection restarts the transaction without that load.
-    let mut rejected: BTreeMap<usize, Ending> = BTreeMap::new();
+    let mut rejected: BTreeMap<usize, CommitOutcome> = BTreeMap::new();
     'transaction: loop {
         let mut connection = driver.begin(first)?;
         let mut outcomes = Vec::new();

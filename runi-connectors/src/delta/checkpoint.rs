@@ -13,7 +13,7 @@ use buoyant_kernel::{EngineData, Snapshot};
 use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, checkpoints};
 use object_store::ObjectStoreExt;
-use runi_io::path::{address, sync_directory};
+use runi_io::path::{remote_address, sync_directory};
 use serde_json::json;
 use std::collections::HashSet;
 use std::path::Path;
@@ -27,13 +27,13 @@ const SHORT_AGE: u64 = 10 * SHORT_INTERVAL;
 const SHORT_LIFE: u32 = 100;
 
 /// When a table gets checkpoints.
-pub(super) struct Checkpoints {
+pub(super) struct LogCheckpointPolicy {
     /// The table asks for one after this number of versions.
     pub(super) interval: u64,
     pub(super) is_stream: bool,
 }
 
-impl Checkpoints {
+impl LogCheckpointPolicy {
     pub(super) fn is_due(&self, version: u64) -> bool {
         self.is_asked(version) || (version + 1).is_multiple_of(SHORT_INTERVAL)
     }
@@ -95,7 +95,7 @@ pub(super) async fn create_full(table: &DeltaTable, path: &Path) -> DeltaResult<
 
 /// The library does not sync local files, and a table cannot be opened if its last checkpoint is empty.
 fn sync(table: &Path, version: u64) -> DeltaResult<()> {
-    if address(table).is_some() {
+    if remote_address(table).is_some() {
         return Ok(());
     }
     let written = [
@@ -170,7 +170,7 @@ fn state(table: &DeltaTable, version: u64) -> DeltaResult<(CheckpointWriter, Vec
     Ok((writer, batches))
 }
 
-/// The numbers of all [marks](super::series) in a table. The library can only look one up by its name.
+/// The numbers of all [marks](super::idempotency) in a table. The library can only look one up by its name.
 pub(super) fn marks(table: &DeltaTable) -> DeltaResult<Vec<i64>> {
     let (_, batches) = state(table, table.snapshot()?.version())?;
     let numbers = batches.iter().filter_map(|batch| {

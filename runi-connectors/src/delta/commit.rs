@@ -3,21 +3,21 @@
 //! The library only writes their text. Its own commits are not used, because they are tried again after a conflict, and so an overwrite can
 //! keep rows that somebody else has added in the meantime.
 
-use super::Table;
+use super::DeltaSinkTable;
 use super::data_file::{NewFile, file_id, with_original_paths};
 use super::error::IncompatibleTable;
 use super::expire::{STREAM_TIME_TRAVEL, with_time_travel};
+use super::idempotency::{CommitMarks, MASK_KEY, PreviousCommit};
 use super::log::{load, url};
-use super::position::{Positions, StagedPosition};
 use super::protocol::{self, WithoutInvariants};
-use super::replace::Replaced;
-use super::restore::{Undo, foreign_restore, is_undone};
-use super::series::{Earlier, MASK_KEY, Marks};
+use super::replace::ReplacedFiles;
+use super::restore::{RestoreActions, foreign_restore, is_undone};
+use super::sink_checkpoint::{SinkCheckpoints, StagedCheckpoint};
 use super::step::write_synced;
-use super::storage::Placed;
-use super::vectors::{self, Vectors};
+use super::storage::FilePlacement;
+use super::vectors::{self, DeletionVectors};
 use crate::common::new_keys::NewKeys;
-use crate::common::staging::Staging;
+use crate::common::staging::StagingArea;
 use deltalake_core::kernel::transaction::{CommitBuilder, CommitProperties, TableReference};
 use deltalake_core::kernel::{Action, Add, LogicalFileView, MetadataExt, Remove, Transaction};
 use deltalake_core::logstore::CommitOrBytes;
@@ -26,7 +26,7 @@ use deltalake_core::protocol::{DeltaOperation, SaveMode};
 use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
-use runi_io::sink::{Batch, Decision, NO_POSITION, TableState};
+use runi_io::sink::{BatchDecision, BatchIdentity, NO_CHECKPOINT, TableState};
 use runi_io::{StorageError, temp};
 use runi_model::ir::WriteMode;
 use serde::{Deserialize, Serialize};
@@ -35,24 +35,25 @@ use uuid::Uuid;
 
 /// The rows that a commit adds, and those that it replaces.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Change {
-    pub(super) table: Table,
+pub(super) struct DeltaChange {
+    pub(super) table: DeltaSinkTable,
     #[serde(default)]
-    purpose: Purpose,
+    purpose: CommitPurpose,
     pub(super) files: Vec<NewFile>,
-    pub(super) marks: Marks,
+    pub(super) marks: CommitMarks,
     /// The commit whose rows are replaced, although the sink adds rows.
-    replaces: Option<Earlier>,
+    replaces: Option<PreviousCommit>,
     /// The files that lose rows. They get a vector, or their other rows are in new files.
     replaced: BTreeSet<String>,
     #[serde(default)]
-    pub(super) vectors: Vectors,
+    pub(super) vectors: DeletionVectors,
     /// How many files of the replaced commit were found in larger ones.
     #[serde(default)]
     found_parts: usize,
     #[serde(default)]
-    pub(super) position: Option<StagedPosition>,
-    /// See [`Batch::mask_keys`].
+    #[serde(rename = "position")]
+    pub(super) checkpoint: Option<StagedCheckpoint>,
+    /// See [`BatchIdentity::mask_keys`].
     #[serde(default)]
     mask_key: Option<i64>,
     /// Whether a stream makes the commit. Its table gets smaller checkpoints.
@@ -61,7 +62,7 @@ pub(super) struct Change {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Purpose {
+pub(super) enum CommitPurpose {
     /// A sink writes rows.
     #[default]
     Write,
@@ -75,7 +76,7 @@ pub(super) enum Purpose {
 }
 
 /// An entry for the log of a table.
-pub(super) struct Entry {
+pub(super) struct DeltaLogEntry {
     pub(super) version: u64,
     pub(super) text: Vec<u8>,
     /// The table needs a checkpoint after this number of versions.
@@ -107,32 +108,32 @@ impl From<DeltaTableError> for CommitError {
     }
 }
 
-impl Change {
-    pub(super) fn new(table: &Table, batch: &Batch, files: Vec<NewFile>) -> Self {
+impl DeltaChange {
+    pub(super) fn new(table: &DeltaSinkTable, batch: &BatchIdentity, files: Vec<NewFile>) -> Self {
         let id = files.first().map_or_else(Uuid::now_v7, |file| file.id);
-        let marks = Marks::new(batch, &table.sink, id, files.len());
+        let marks = CommitMarks::new(batch, &table.sink, id, files.len());
         Self {
             table: table.clone(),
-            purpose: Purpose::Write,
+            purpose: CommitPurpose::Write,
             files,
             marks,
             replaces: None,
             replaced: BTreeSet::new(),
-            vectors: Vectors::default(),
+            vectors: DeletionVectors::default(),
             found_parts: 0,
-            position: None,
+            checkpoint: None,
             mask_key: None,
             is_stream: batch
-                .position
+                .checkpoint
                 .as_ref()
-                .is_some_and(|position| position.is_stream),
+                .is_some_and(|checkpoint| checkpoint.is_stream),
         }
     }
 
     /// A change that belongs to no sink, such as a compaction.
-    pub(super) fn upkeep(
-        table: &Table,
-        purpose: Purpose,
+    pub(super) fn maintenance(
+        table: &DeltaSinkTable,
+        purpose: CommitPurpose,
         files: Vec<NewFile>,
         replaced: BTreeSet<String>,
     ) -> Self {
@@ -140,27 +141,27 @@ impl Change {
             table: table.clone(),
             purpose,
             files,
-            marks: Marks::of_upkeep(),
+            marks: CommitMarks::of_maintenance(),
             replaces: None,
             replaced,
-            vectors: Vectors::default(),
+            vectors: DeletionVectors::default(),
             found_parts: 0,
-            position: None,
+            checkpoint: None,
             mask_key: None,
             is_stream: false,
         }
     }
 
     /// The new files, with their names in the table.
-    pub(super) fn placed(&self) -> Vec<Placed> {
-        let position = self
-            .position
+    pub(super) fn placed(&self) -> Vec<FilePlacement> {
+        let checkpoint = self
+            .checkpoint
             .iter()
-            .map(|position| (position.staged.clone(), position.name()));
+            .map(|checkpoint| (checkpoint.staged.clone(), checkpoint.name()));
         self.files
             .iter()
             .map(|file| (file.staged.clone(), file.name()))
-            .chain(position)
+            .chain(checkpoint)
             .chain(self.vectors.file.clone())
             .collect()
     }
@@ -174,17 +175,17 @@ impl Change {
     pub(super) fn needs_same_version(&self) -> bool {
         self.table.mode != WriteMode::Append
             || !self.replaced.is_empty()
-            || self.purpose != Purpose::Write
+            || self.purpose != CommitPurpose::Write
     }
 
     /// The next entry for the log of the table, and the last commit of this sink. `None` if the table has the rows already. `keys` are those
     /// of the new rows, if they replace others with the same key.
     pub(super) async fn plan(
         &mut self,
-        batch: &Batch,
+        batch: &BatchIdentity,
         keys: Option<&mut NewKeys>,
-        staging: &mut Staging,
-    ) -> Result<Option<(Entry, Option<i64>)>, CommitError> {
+        staging: &mut StagingArea,
+    ) -> Result<Option<(DeltaLogEntry, Option<i64>)>, CommitError> {
         let found = load(&self.table.path).await?;
         if found.is_none() && self.is_stream {
             self.table.time_travel.get_or_insert(STREAM_TIME_TRAVEL);
@@ -200,29 +201,31 @@ impl Change {
             self.check_mask_key(found, batch).await?;
         }
 
-        let positions = Positions::of(&batch.series);
-        let position = match found.as_ref().filter(|_| batch.position.is_some()) {
+        let positions = SinkCheckpoints::of(&batch.writer_id);
+        let checkpoint = match found.as_ref().filter(|_| batch.checkpoint.is_some()) {
             Some(found) => positions.current(found).await?,
-            None => NO_POSITION,
+            None => NO_CHECKPOINT,
         };
         let (has_rows, lacks_columns) = self.inspect(found.as_ref());
         let state = TableState {
             last: last.map(|(last, _)| last),
-            position,
+            checkpoint,
             has_rows,
             lacks_columns,
         };
 
-        if let (Some(found), Some((_, commit)), false) =
-            (&found, last, position == NO_POSITION || self.table.again)
-            && is_undone(found, &self.marks, commit).await?
+        if let (Some(found), Some((_, commit)), false) = (
+            &found,
+            last,
+            checkpoint == NO_CHECKPOINT || self.table.again,
+        ) && is_undone(found, &self.marks, commit).await?
         {
             let why = "another program has restored an earlier version of the table, but not its position; restore the same version again with \
                        `runi table restore`";
             return Err(CommitError::Refused(why.to_owned()));
         }
         // After this commit, nobody would notice the restore.
-        if let Some(found) = found.as_ref().filter(|_| batch.is_only && !batch.is_anew)
+        if let Some(found) = found.as_ref().filter(|_| batch.is_only && !batch.is_forced)
             && let Some(why) = foreign_restore(found, &self.table.path.to_string_lossy()).await?
         {
             return Err(CommitError::Refused(why));
@@ -230,7 +233,7 @@ impl Change {
 
         let decided = batch.decide(&self.table.sink, &self.table.mode, self.table.again, state);
         match decided.map_err(|why| CommitError::Refused(why.to_owned()))? {
-            Decision::Skip => {
+            BatchDecision::Skip => {
                 if let (Some(found), Some((_, commit))) = (&found, last)
                     && is_undone(found, &self.marks, commit).await?
                 {
@@ -242,7 +245,7 @@ impl Change {
                 }
                 return Ok(None);
             }
-            Decision::ReplaceLast => {
+            BatchDecision::ReplaceLast => {
                 self.replaces = last.map(|(_, commit)| commit);
                 if let (Some(found), Some(commit)) = (&found, self.replaces) {
                     let reduced = self
@@ -252,13 +255,13 @@ impl Change {
                     self.files.extend(reduced.rest);
                 }
             }
-            Decision::Write => {}
+            BatchDecision::Write => {}
         }
 
-        if let Some(new) = batch.new_position() {
+        if let Some(new) = batch.new_checkpoint() {
             let (staged, file) = staging.create()?;
             write_synced(file, &new.bytes).map_err(StorageError::io("write", &self.table.path))?;
-            self.position = Some(StagedPosition {
+            self.checkpoint = Some(StagedCheckpoint {
                 of: positions,
                 id: new.id,
                 staged,
@@ -276,7 +279,11 @@ impl Change {
     }
 
     /// Rejects rows that were masked with another key than those in the table.
-    async fn check_mask_key(&self, found: &DeltaTable, batch: &Batch) -> Result<(), CommitError> {
+    async fn check_mask_key(
+        &self,
+        found: &DeltaTable,
+        batch: &BatchIdentity,
+    ) -> Result<(), CommitError> {
         let stored = found
             .snapshot()?
             .transaction_version(&found.log_store(), MASK_KEY)
@@ -308,13 +315,13 @@ impl Change {
         &mut self,
         found: Option<&DeltaTable>,
         keys: &mut NewKeys,
-        staging: &mut Staging,
+        staging: &mut StagingArea,
     ) -> Result<(), CommitError> {
-        let Replaced { old, vectors, rest } = match found {
+        let ReplacedFiles { old, vectors, rest } = match found {
             Some(found) => self
                 .table
                 .replace(found.snapshot()?, keys, &mut self.files, staging)?,
-            None => Replaced::default(),
+            None => ReplacedFiles::default(),
         };
 
         if let WriteMode::History { by, .. } = &self.table.mode {
@@ -337,7 +344,10 @@ impl Change {
     }
 
     /// The next entry for the log of a table, or the first one of a new table.
-    pub(super) async fn entry(&self, found: Option<&DeltaTable>) -> Result<Entry, CommitError> {
+    pub(super) async fn entry(
+        &self,
+        found: Option<&DeltaTable>,
+    ) -> Result<DeltaLogEntry, CommitError> {
         let properties = CommitProperties::default().with_metadata(self.table.notes.clone());
         let Some(found) = found else {
             return self.first_entry(properties).await;
@@ -348,11 +358,11 @@ impl Change {
 
         let adds = self.files.iter().map(NewFile::action);
         let (actions, operation, marks) = match self.purpose {
-            Purpose::Write => {
+            CommitPurpose::Write => {
                 let (actions, operation) = self.write(state, adds.map(Action::Add).collect())?;
                 (actions, operation, Vec::new())
             }
-            Purpose::Compact | Purpose::Erase => {
+            CommitPurpose::Compact | CommitPurpose::Erase => {
                 let mut actions = self.removals(state, false);
                 let is_replaced = |file: &LogicalFileView| self.replaced.contains(&*file.path());
                 if actions.len() != self.replaced.len()
@@ -373,7 +383,7 @@ impl Change {
                 let target_size = i64::try_from(state.table_config().target_file_size().get())
                     .unwrap_or(i64::MAX);
                 let operation = match self.purpose {
-                    Purpose::Erase => DeltaOperation::Delete { predicate: None },
+                    CommitPurpose::Erase => DeltaOperation::Delete { predicate: None },
                     _ => DeltaOperation::Optimize {
                         predicate: None,
                         target_size,
@@ -385,14 +395,14 @@ impl Change {
                     Vec::new(),
                 )
             }
-            Purpose::Restore(version) => {
-                let Undo {
+            CommitPurpose::Restore(version) => {
+                let RestoreActions {
                     removed,
                     added,
                     metadata,
                     marks,
                     ..
-                } = Undo::plan(found, version).await?;
+                } = RestoreActions::plan(found, version).await?;
                 let actions = removed
                     .into_iter()
                     .map(Action::Remove)
@@ -420,7 +430,7 @@ impl Change {
         )
         .await?;
         let text = with_original_paths(text, state)?;
-        Ok(Entry {
+        Ok(DeltaLogEntry {
             version: state.version() + 1,
             text,
             checkpoint_interval: state.table_config().checkpoint_interval().get(),
@@ -428,7 +438,10 @@ impl Change {
     }
 
     /// The log entry that creates the table.
-    async fn first_entry(&self, properties: CommitProperties) -> Result<Entry, CommitError> {
+    async fn first_entry(
+        &self,
+        properties: CommitProperties,
+    ) -> Result<DeltaLogEntry, CommitError> {
         // The library knows the protocol that a new table with these columns needs, so let it create one in memory.
         let new = CreateBuilder::new().with_log_store(DeltaTable::new_in_memory().log_store());
         let new = new.with_partition_columns(&self.table.partitioned_by);
@@ -465,7 +478,7 @@ impl Change {
         };
 
         let text = text(&new, None, properties, actions, operation).await?;
-        Ok(Entry {
+        Ok(DeltaLogEntry {
             version: 0,
             text,
             checkpoint_interval: state.table_config().checkpoint_interval().get(),
@@ -474,7 +487,7 @@ impl Change {
 
     fn transactions(&self) -> impl Iterator<Item = Transaction> {
         let more = [
-            self.position.as_ref().map(StagedPosition::transaction),
+            self.checkpoint.as_ref().map(StagedCheckpoint::transaction),
             self.mask_key.map(|key| Transaction::new(MASK_KEY, key)),
         ];
         self.marks

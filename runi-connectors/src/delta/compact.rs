@@ -1,14 +1,14 @@
 //! Combines small files of a table, and leaves out their deleted rows.
 
-use super::commit::{Change, Purpose};
+use super::commit::{CommitPurpose, DeltaChange};
 use super::data_file::NewFile;
+use super::idempotency::LastCommits;
 use super::maintenance::ExistingTable;
 use super::old_files::{ListedFile, OldFile, list};
 use super::parts::{join_final, note, parts};
 use super::replace::write_rows;
-use super::series::LastCommits;
-use super::{ACCESS, Table};
-use crate::common::staging::Staging;
+use super::{ACCESS, DeltaSinkTable};
+use crate::common::staging::StagingArea;
 use arrow::datatypes::Schema;
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoArrow;
 use deltalake_core::table::config::TablePropertiesExt;
@@ -70,14 +70,14 @@ fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
         .collect()
 }
 
-impl Table {
+impl DeltaSinkTable {
     /// Writes the rows of a group to one file, with the columns of this table. With `last`, the file only names the parts of these commits.
     pub(super) fn combine(
         &self,
         group: &[ListedFile],
         id: Uuid,
         last: Option<&LastCommits>,
-        staging: &mut Staging,
+        staging: &mut StagingArea,
     ) -> Result<NewFile, StorageError> {
         let files = self.old_files(group.to_vec())?;
         let mut parts: Vec<_> = files.iter().flat_map(parts).collect();
@@ -94,7 +94,7 @@ impl Table {
         let files: Vec<&OldFile> = files.iter().collect();
         let schema: Schema = (&self.schema)
             .try_into_arrow()
-            .map_err(StorageError::engine("cannot read the columns of a table"))?;
+            .map_err(StorageError::context("cannot read the columns of a table"))?;
         let bytes = write_rows(&files, &Arc::new(schema), &note(&parts)?, output)
             .map_err(|error| error.at(&self.sink, &self.path))?;
         Ok(NewFile::new((id, 0), partition, rows, bytes, staged))
@@ -108,10 +108,10 @@ pub(crate) struct Compaction {
     table: ExistingTable,
     groups: Vec<Vec<ListedFile>>,
     stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<Result<Combined, StorageError>>>,
+    thread: Option<JoinHandle<Result<CompactedFiles, StorageError>>>,
 }
 
-type Combined = (Vec<NewFile>, Staging);
+type CompactedFiles = (Vec<NewFile>, StagingArea);
 
 impl Compaction {
     pub(crate) fn start(table: ExistingTable) -> Result<Self, StorageError> {
@@ -141,7 +141,7 @@ impl Compaction {
             table,
             groups,
             stop,
-            thread: Some(thread.map_err(StorageError::engine(ACCESS))?),
+            thread: Some(thread.map_err(StorageError::context(ACCESS))?),
         })
     }
 }
@@ -159,7 +159,7 @@ impl PendingCompaction for Compaction {
             .join()
             .map_err(|_| StorageError::bug("cannot combine files", "the thread panicked"))??;
 
-        let (mut staging, table) = (self.table.claim()?, &self.table.table);
+        let (mut staging, table) = (self.table.output_lock()?, &self.table.table);
         let is_unchanged = self.table.read(|found| {
             let state = found.snapshot()?;
             let vectors: BTreeMap<_, _> = list(state)
@@ -177,7 +177,7 @@ impl PendingCompaction for Compaction {
             return Ok(());
         }
 
-        // After a kill, the files must belong to the claim that has the publish.
+        // After a kill, the files must belong to the lock that has the publish.
         for file in &mut files {
             let (staged, _) = staging.create()?;
             std::fs::rename(&file.staged, &staged).map_err(StorageError::io("rename", &staged))?;
@@ -190,7 +190,7 @@ impl PendingCompaction for Compaction {
             .flatten()
             .map(|file| file.name.clone())
             .collect();
-        let mut change = Change::upkeep(table, Purpose::Compact, files, replaced);
+        let mut change = DeltaChange::maintenance(table, CommitPurpose::Compact, files, replaced);
         change.is_stream = true;
         self.table.commit(change, staging, || Ok(()))
     }

@@ -4,20 +4,20 @@ use super::compact::Compaction;
 use super::log::load;
 use super::maintenance::ExistingTable;
 use super::step::TableStep;
-use super::{position, restore, sink};
-use crate::common::staging::{Staging, remote_staging};
-use crate::local::Local;
-use crate::object::Objects;
+use super::{restore, sink, sink_checkpoint};
+use crate::common::staging::{StagingArea, remote_staging};
+use crate::local::LocalConnector;
+use crate::object::ObjectStoreConnector;
 use runi_io::StorageError;
 use runi_io::connector::{
-    CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureSpec, Found,
-    MarkerStore, PendingCompaction, TableMaintenance, Target,
+    CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches,
+    ErasureSpec, MarkerStore, PendingCompaction, StateTarget, TableMaintenance,
 };
 use runi_io::path::table_directory;
 use runi_io::runtime::block_on;
-use runi_io::sink::{Ending, LocalEffect, Sink, SinkSpec, TransactionalSink};
+use runi_io::sink::{CommitOutcome, LocalEffect, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
-use runi_model::ir::{Format, Location, OBJECT_SCHEMES};
+use runi_model::ir::{DataLocation, OBJECT_SCHEMES, StorageFormat};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ impl From<DeltaConnector> for Connector {
     fn from(inner: DeltaConnector) -> Self {
         let inner = Arc::new(inner);
         Self::new(NAME, |location| {
-            location.format == Format::Delta
+            location.format == StorageFormat::Delta
                 && location
                     .scheme()
                     .is_none_or(|scheme| OBJECT_SCHEMES.contains(&scheme))
@@ -82,22 +82,22 @@ impl Source for DeltaConnector {
 impl TransactionalSink for DeltaConnector {
     type Prepared = DeltaCommit;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<DeltaCommit>>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<DeltaCommit>>, StorageError> {
         if spec.location.scheme().is_some() {
             let target = Path::new(&spec.location.path);
             return sink::open(spec, target, remote_staging(spec, target)?);
         }
 
         let target = table_directory(spec.root, &spec.location.path)?;
-        sink::open(spec, &target, Staging::of(spec, &target, &target)?)
+        sink::open(spec, &target, StagingArea::of(spec, &target, &target)?)
     }
 
-    fn commit(&self, prepared: Vec<DeltaCommit>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<DeltaCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
         prepared
             .into_iter()
             .map(|commit| match commit {
                 DeltaCommit::Table(step) => step.publish(),
-                DeltaCommit::Unchanged => Ok(Ending::NotWritten(NotWritten::Unchanged)),
+                DeltaCommit::Unchanged => Ok(CommitOutcome::NotWritten(NotWritten::Unchanged)),
             })
             .collect()
     }
@@ -127,21 +127,25 @@ impl TransactionalSink for DeltaConnector {
 }
 
 impl CheckpointStore for DeltaConnector {
-    fn checkpoint(&self, target: &Target<'_>, sink: &str) -> Result<Option<Vec<u8>>, StorageError> {
-        position::stored_position(target, sink)
+    fn checkpoint(
+        &self,
+        target: &StateTarget<'_>,
+        sink: &str,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        sink_checkpoint::stored_checkpoint(target, sink)
     }
 }
 
 impl MarkerStore for DeltaConnector {
-    fn markers(&self, target: &Target<'_>) -> Result<Vec<String>, StorageError> {
+    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
         marker_files(target).markers(target)
     }
 
-    fn add_marker(&self, target: &Target<'_>, marker: &str) -> Result<(), StorageError> {
+    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
         marker_files(target).add_marker(target, marker)
     }
 
-    fn verify_markers(&self, target: &Target<'_>) -> Result<(), StorageError> {
+    fn verify_markers(&self, target: &StateTarget<'_>) -> Result<(), StorageError> {
         restore::check_restores(target)
     }
 }
@@ -151,10 +155,10 @@ impl Eraser for DeltaConnector {
         &self,
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
-    ) -> Result<Found, StorageError> {
+    ) -> Result<ErasureMatches, StorageError> {
         match find_table(spec)? {
             Some(table) => table.search(filter),
-            None => Ok(Found::default()),
+            None => Ok(ErasureMatches::default()),
         }
     }
 
@@ -162,22 +166,26 @@ impl Eraser for DeltaConnector {
         &self,
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
-    ) -> Result<Found, StorageError> {
+    ) -> Result<ErasureMatches, StorageError> {
         match find_table(spec)? {
             Some(table) => table.erase(filter, spec.before_purge),
-            None => Ok(Found::default()),
+            None => Ok(ErasureMatches::default()),
         }
     }
 }
 
 impl TableMaintenance for DeltaConnector {
-    fn delete_checkpoint(&self, target: &Target<'_>, id: i64) -> Result<(), StorageError> {
-        position::forget_position(&table_path(target.root, target.location), target.series, id)
+    fn delete_checkpoint(&self, target: &StateTarget<'_>, id: i64) -> Result<(), StorageError> {
+        sink_checkpoint::forget_checkpoint(
+            &table_path(target.root, target.location),
+            target.writer_id,
+            id,
+        )
     }
 
     fn start_compaction(
         &self,
-        target: &Target<'_>,
+        target: &StateTarget<'_>,
         interrupt: &Arc<AtomicBool>,
     ) -> Result<Box<dyn PendingCompaction>, StorageError> {
         Ok(Box::new(Compaction::start(open_table(target, interrupt)?)?))
@@ -185,7 +193,7 @@ impl TableMaintenance for DeltaConnector {
 
     fn expire_versions(
         &self,
-        target: &Target<'_>,
+        target: &StateTarget<'_>,
         interrupt: &Arc<AtomicBool>,
     ) -> Result<(), StorageError> {
         open_table(target, interrupt)?.expire()
@@ -193,14 +201,14 @@ impl TableMaintenance for DeltaConnector {
 }
 
 /// Markers are empty files in the table's directory, as they are for plain files.
-fn marker_files(target: &Target<'_>) -> &'static dyn MarkerStore {
+fn marker_files(target: &StateTarget<'_>) -> &'static dyn MarkerStore {
     match target.location.scheme() {
-        Some(_) => &Objects,
-        None => &Local,
+        Some(_) => &ObjectStoreConnector,
+        None => &LocalConnector,
     }
 }
 
-fn table_path(root: &Path, location: &Location) -> PathBuf {
+fn table_path(root: &Path, location: &DataLocation) -> PathBuf {
     match location.scheme() {
         Some(_) => PathBuf::from(&location.path),
         None => root.join(&location.path),
@@ -213,7 +221,7 @@ fn find_table(spec: &ErasureSpec<'_>) -> Result<Option<ExistingTable>, StorageEr
 }
 
 fn open_table(
-    target: &Target<'_>,
+    target: &StateTarget<'_>,
     interrupt: &Arc<AtomicBool>,
 ) -> Result<ExistingTable, StorageError> {
     let path = table_path(target.root, target.location);

@@ -2,7 +2,7 @@
 
 use super::log::actions;
 use super::statistics::statistics;
-use crate::common::partition::Partition;
+use crate::common::partition::PartitionValues;
 use arrow::array::AsArray;
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
@@ -20,9 +20,9 @@ use uuid::Uuid;
 pub(super) struct NewFile {
     /// The same for all files that a sink writes at once.
     pub(super) id: Uuid,
-    /// Its position among them.
+    /// Its sink checkpoint among them.
     pub(super) part: usize,
-    pub(super) partition: Partition,
+    pub(super) partition: PartitionValues,
     pub(super) rows: u64,
     pub(super) bytes: u64,
     /// Where it is before the commit.
@@ -36,7 +36,7 @@ impl NewFile {
     /// Describes a complete file.
     pub(super) fn new(
         (id, part): (Uuid, usize),
-        partition: Partition,
+        partition: PartitionValues,
         rows: u64,
         bytes: u64,
         staged: PathBuf,

@@ -1,7 +1,7 @@
 //! Removes rows for good: from the newest version, from the files of earlier ones, and from the statistics in the log.
 
 use super::checkpoint::create_full;
-use super::commit::{Change, Purpose};
+use super::commit::{CommitPurpose, DeltaChange};
 use super::data_file::NewFile;
 use super::log::{actions, load};
 use super::maintenance::ExistingTable;
@@ -10,15 +10,15 @@ use super::parts::{note, parts_without};
 use super::references::is_canonical;
 use super::replace::write_rows;
 use super::{ACCESS, vacuum};
-use crate::common::staging::Staging;
+use crate::common::staging::StagingArea;
 use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch, StringArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{FieldRef, Schema};
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use futures::TryStreamExt;
 use object_store::{ObjectMeta, ObjectStoreExt};
-use runi_io::connector::{ErasureFilter, Found};
-use runi_io::path::address;
+use runi_io::connector::{ErasureFilter, ErasureMatches};
+use runi_io::path::remote_address;
 use runi_io::runtime::block_on;
 use runi_io::{StorageError, hive};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ use uuid::Uuid;
 const LOG: &str = "_delta_log/";
 
 /// A file with rows of the person.
-struct Hit {
+struct MatchedFile {
     file: OldFile,
     /// Also those that a deletion vector hides.
     rows: BooleanBuffer,
@@ -47,7 +47,7 @@ impl ExistingTable {
         table: &Path,
         interrupt: Arc<AtomicBool>,
     ) -> Result<Option<Self>, StorageError> {
-        let is_missing = match address(table) {
+        let is_missing = match remote_address(table) {
             Some(_) => matches!(block_on(ACCESS, load(table))?, Ok(None)),
             None => !table
                 .join(LOG)
@@ -61,7 +61,10 @@ impl ExistingTable {
         }
     }
 
-    pub(crate) fn search(&self, filter: &mut dyn ErasureFilter) -> Result<Found, StorageError> {
+    pub(crate) fn search(
+        &self,
+        filter: &mut dyn ErasureFilter,
+    ) -> Result<ErasureMatches, StorageError> {
         Ok(self.hits(&self.table.wait(self.load())?, filter)?.1)
     }
 
@@ -71,8 +74,8 @@ impl ExistingTable {
         filter: &mut dyn ErasureFilter,
 
         check: &dyn Fn() -> Result<(), StorageError>,
-    ) -> Result<Found, StorageError> {
-        let mut staging = self.claim()?;
+    ) -> Result<ErasureMatches, StorageError> {
+        let mut staging = self.output_lock()?;
         let table = self.table.wait(self.load())?;
         let (hits, found) = self.hits(&table, filter)?;
         if !hits.is_empty() {
@@ -93,7 +96,7 @@ impl ExistingTable {
             files.extend(self.other_rows(&table, hit, &mut staging)?);
         }
         self.commit(
-            Change::upkeep(&self.table, Purpose::Erase, files, names(true)),
+            DeltaChange::maintenance(&self.table, CommitPurpose::Erase, files, names(true)),
             staging,
             purge,
         )
@@ -105,7 +108,7 @@ impl ExistingTable {
         &self,
         table: &DeltaTable,
         filter: &mut dyn ErasureFilter,
-    ) -> Result<(Vec<Hit>, Found), StorageError> {
+    ) -> Result<(Vec<MatchedFile>, ErasureMatches), StorageError> {
         let state = table.snapshot().map_err(|error| self.table.failed(error))?;
         let mut files = list(state);
         // Such a file may belong to another table, or look like a file of an old version.
@@ -131,7 +134,7 @@ impl ExistingTable {
         let (columns, mut hits, mut found) = (
             state.snapshot().arrow_schema(),
             Vec::new(),
-            Found::default(),
+            ErasureMatches::default(),
         );
         for file in self.table.old_files(files)? {
             let of_partition = columns
@@ -161,24 +164,24 @@ impl ExistingTable {
                 .rows(false, Arc::new(Schema::new(fields)))
                 .map_err(failed)?
             {
-                let sifted = filter.sift(&batch.map_err(failed)?)?;
-                let range = rows.len()..rows.len() + sifted.own.len();
+                let row_matches = filter.match_rows(&batch.map_err(failed)?)?;
+                let range = rows.len()..rows.len() + row_matches.own.len();
                 let visible = if is_current {
                     file.deleted.kept(range)
                 } else {
                     BooleanBuffer::new_unset(range.len())
                 };
                 let count = |rows: BooleanBuffer| rows.count_set_bits() as u64;
-                found.rows += count(&sifted.own & &visible);
-                found.old_rows += count(&sifted.own & &!&visible);
-                found.shared_rows += count(&sifted.shared & &visible);
-                rows.append_buffer(&sifted.own);
+                found.rows += count(&row_matches.own & &visible);
+                found.old_rows += count(&row_matches.own & &!&visible);
+                found.shared_rows += count(&row_matches.shared & &visible);
+                rows.append_buffer(&row_matches.own);
             }
             let rows = rows.finish();
             if rows.count_set_bits() > 0 {
                 let is_named = is_named(file.partition.0.iter().cloned(), filter)?;
                 found.is_in_paths |= is_named;
-                hits.push(Hit {
+                hits.push(MatchedFile {
                     file,
                     rows,
                     is_current,
@@ -204,8 +207,8 @@ impl ExistingTable {
     fn other_rows(
         &self,
         table: &DeltaTable,
-        hit: &Hit,
-        staging: &mut Staging,
+        hit: &MatchedFile,
+        staging: &mut StagingArea,
     ) -> Result<Option<NewFile>, StorageError> {
         let erased = &hit.rows & &hit.file.deleted.kept(0..hit.rows.len());
         let (parts, file) = (
@@ -301,7 +304,7 @@ impl ExistingTable {
         }
 
         vacuum::delete(&table, files.iter().cloned().collect()).await?;
-        if address(&self.table.path).is_none() {
+        if remote_address(&self.table.path).is_none() {
             for partition in files
                 .iter()
                 .flat_map(|file| runi_model::glob::parents(file).rev())
@@ -357,7 +360,7 @@ impl ExistingTable {
                 .collect::<Vec<_>>()
                 .join("\n"),
         );
-        if address(&self.table.path).is_some() {
+        if remote_address(&self.table.path).is_some() {
             table
                 .log_store()
                 .object_store(None)
@@ -441,6 +444,6 @@ fn is_named(
         partition.map(|(name, value)| (name, Arc::new(StringArray::from(vec![value])) as ArrayRef));
     // A table without partitions has no such batch.
     RecordBatch::try_from_iter(columns).map_or(Ok(false), |batch| {
-        Ok(filter.sift(&batch)?.own.count_set_bits() > 0)
+        Ok(filter.match_rows(&batch)?.own.count_set_bits() > 0)
     })
 }

@@ -6,8 +6,8 @@ use super::data_file::file_id;
 use super::deletion_vector::file_of;
 use super::log::{actions, checkpoint_name, entry_name, load_version};
 use super::maintenance::ExistingTable;
-use super::position::Positions;
 use super::references::{ReferencedFiles, is_canonical};
+use super::sink_checkpoint::SinkCheckpoints;
 use super::vacuum::{RETENTION, check_retention, delete};
 use chrono::{DateTime, TimeDelta, Utc};
 use deltalake_core::kernel::{Metadata, MetadataExt, Remove, Transaction};
@@ -49,7 +49,7 @@ impl ExistingTable {
     /// Deletes some of the versions that the table does not keep any more, and the files that only they need.
     pub(crate) fn expire(&self) -> Result<(), StorageError> {
         // A restore must not bring a file back in the meantime.
-        let _claim = self.claim()?;
+        let _output_lock = self.output_lock()?;
         self.table.wait(async {
             let now = self.load().await?;
             let Some(versions) = expired(&now).await? else {
@@ -140,7 +140,7 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
         }
     };
     let mut entries = stream::iter(versions).map(read).buffered(16);
-    let (mut files, mut series) = (BTreeSet::new(), BTreeMap::new());
+    let (mut files, mut writer_id) = (BTreeSet::new(), BTreeMap::new());
     while let Some(entry) = entries.try_next().await? {
         for mut action in entry {
             if let Some(removal) = action.get_mut("remove") {
@@ -149,11 +149,11 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
                 files.extend(Some(removal.path).filter(|path| file_id(path).is_some()));
             } else if let Some(mark) = action.get_mut("txn") {
                 let mark: Transaction = serde_json::from_value(mark.take())?;
-                let Some(positions) = Positions::of_mark(&mark.app_id) else {
+                let Some(positions) = SinkCheckpoints::of_mark(&mark.app_id) else {
                     continue;
                 };
                 files.insert(positions.file(mark.version));
-                series.insert(mark.app_id, positions);
+                writer_id.insert(mark.app_id, positions);
             }
         }
     }
@@ -161,7 +161,7 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
     let mut needed = ReferencedFiles::default();
     for table in kept {
         needed.insert_version(table.snapshot()?);
-        for positions in series.values() {
+        for positions in writer_id.values() {
             files.remove(&positions.file(positions.current(table).await?));
         }
     }

@@ -7,7 +7,7 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Date32Type, Float64Type, Int64Type, TimeUnit};
 use chrono::{DateTime, NaiveDate, NaiveDateTime};
-use runi_io::source::{Comparator, Comparison};
+use runi_io::source::{ColumnComparison, Comparator};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::cmp::Ordering;
@@ -28,7 +28,7 @@ pub(crate) struct FileStatistics {
 }
 
 /// How the lowest and the highest value of a column compare with a constant. `None` if this is unknown.
-type Bounds = (Option<Ordering>, Option<Ordering>);
+type BoundsOrdering = (Option<Ordering>, Option<Ordering>);
 
 impl FileStatistics {
     /// Reads the `stats` of a file in the log. Without them, it may have all values.
@@ -39,7 +39,7 @@ impl FileStatistics {
     }
 
     /// Whether the comparison may be true for a row of the file. `name` and `ty` are those of the column in the table.
-    pub(crate) fn allow(&self, comparison: &Comparison, name: &str, ty: &DataType) -> bool {
+    pub(crate) fn allow(&self, comparison: &ColumnComparison, name: &str, ty: &DataType) -> bool {
         let nulls = self.null_count.get(name).and_then(Value::as_u64);
         if nulls.is_some() && nulls == self.num_records {
             return false;
@@ -56,7 +56,7 @@ impl FileStatistics {
         }
     }
 
-    fn bounds(&self, constant: &ArrayRef, name: &str, ty: &DataType) -> Bounds {
+    fn bounds(&self, constant: &ArrayRef, name: &str, ty: &DataType) -> BoundsOrdering {
         let (lowest, highest) = (self.min_values.get(name), self.max_values.get(name));
         if ty.is_string() {
             let Some(constant) = text(constant) else {

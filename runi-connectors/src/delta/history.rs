@@ -3,24 +3,24 @@
 //! For each key of the new rows, all versions are computed again from those in the table and the new ones, in the order of the time from which
 //! they are valid. So it does not matter in which order the rows arrive, and the same rows again change nothing.
 
-use super::Table;
+use super::DeltaSinkTable;
 use super::data_file::NewFile;
 use super::old_files::OldFile;
 use super::sink::new_files;
 use crate::common::data_files::DataFiles;
-use crate::common::staging::Staging;
+use crate::common::staging::StagingArea;
 use crate::common::versions::versions_query;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use deltalake_core::kernel::StructType;
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoArrow;
-use runi_formats::Encoding;
+use runi_formats::FileEncoding;
 use runi_formats::encode::EncodeError;
 use runi_io::StorageError;
 use runi_io::rows::DELETED;
 use runi_io::sink::{QueryPartition, QueryTable, SinkQuery};
 use runi_io::types::canonical_layout;
-use runi_model::ir::Format;
+use runi_model::ir::StorageFormat;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl QueryPartition for OldFile {
     }
 }
 
-impl Table {
+impl DeltaSinkTable {
     /// Writes all versions of the rows with new keys to staged files. `old` are the files that have some, and `new` has the new versions.
     /// `columns` are those of the table after the commit.
     pub(super) fn versions(
@@ -49,11 +49,11 @@ impl Table {
         old: &[OldFile],
         new: &Path,
         key: &[String],
-        staging: &mut Staging,
+        staging: &mut StagingArea,
     ) -> Result<Vec<NewFile>, StorageError> {
         let written: Schema = columns
             .try_into_arrow()
-            .map_err(StorageError::engine("cannot read the columns of a table"))?;
+            .map_err(StorageError::context("cannot read the columns of a table"))?;
         let written: Vec<FieldRef> = written.fields().to_vec();
         let fields = written
             .iter()
@@ -96,7 +96,7 @@ impl Table {
             &self.path,
             written,
             &self.partitioned_by,
-            Encoding::plain(Format::parquet()),
+            FileEncoding::plain(StorageFormat::parquet()),
         );
         engine.execute(query, &mut |batch| files.write(&batch, staging))?;
 

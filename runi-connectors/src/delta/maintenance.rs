@@ -1,22 +1,22 @@
 //! Looks after a table: lists its versions, combines small files, deletes old ones, and goes back to an earlier version.
 
-use super::commit::{Change, CommitError, Purpose};
+use super::commit::{CommitError, CommitPurpose, DeltaChange};
 use super::compact::groups;
 use super::connector::DeltaCommit;
 use super::log::{io_error, load, message};
 use super::old_files::ListedFile;
-use super::restore::Undo;
-use super::widen::Widened;
-use super::{ACCESS, Table, position, vacuum};
-use crate::common::staging::Staging;
+use super::restore::RestoreActions;
+use super::widen::WidenedTable;
+use super::{ACCESS, DeltaSinkTable, sink_checkpoint, vacuum};
+use crate::common::staging::StagingArea;
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable};
 use runi_io::StorageError;
-use runi_io::commit::{Claims, publish};
-use runi_io::path::address;
+use runi_io::commit::{OutputLocks, publish};
+use runi_io::path::remote_address;
 use runi_io::run_log::rfc3339;
 use runi_io::runtime::block_on;
-use runi_io::sink::{Batch, Published, StagedOutput, journaled};
+use runi_io::sink::{BatchIdentity, CommittedOutput, StagedOutput, journaled};
 use runi_io::source::local::display_path;
 use runi_model::contract::Contract;
 use runi_model::ir::WriteMode;
@@ -28,9 +28,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use uuid::Uuid;
 
-/// What to do with a table. None of it changes its rows, except for [`Task::Restore`].
+/// What to do with a table. None of it changes its rows, except for [`MaintenanceTask::Restore`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Task<'a> {
+pub enum MaintenanceTask<'a> {
     /// Combines small files, and writes those with deleted rows again.
     Compact,
     /// Gives columns the wider types that this contract has for them.
@@ -83,7 +83,7 @@ pub struct TableVersion {
 #[derive(Debug, Clone)]
 pub struct ExistingTable {
     root: PathBuf,
-    pub table: Table,
+    pub table: DeltaSinkTable,
     interrupt: Arc<AtomicBool>,
 }
 
@@ -100,14 +100,14 @@ impl ExistingTable {
         let root = root
             .canonicalize()
             .map_err(StorageError::io("read", root))?;
-        let path = match address(table) {
+        let path = match remote_address(table) {
             Some(_) => table.to_owned(),
             None => table
                 .canonicalize()
                 .map_err(StorageError::io("read", table))?,
         };
         let shown = display_path(&root, &path);
-        let failed = StorageError::engine(format!("cannot read the table `{shown}`"));
+        let failed = StorageError::context(format!("cannot read the table `{shown}`"));
 
         let found = match block_on(ACCESS, load(&path))? {
             Ok(Some(found)) => found,
@@ -117,9 +117,9 @@ impl ExistingTable {
                     .map_or_else(|| failed(message(&error)), StorageError::io("read", &path)));
             }
         };
-        let state = found.snapshot().map_err(StorageError::engine(ACCESS))?;
+        let state = found.snapshot().map_err(StorageError::context(ACCESS))?;
 
-        let table = Table {
+        let table = DeltaSinkTable {
             sink: shown,
             path,
             // The task keeps all rows that it does not name.
@@ -162,16 +162,16 @@ impl ExistingTable {
     ///
     /// # Errors
     /// When the table does not allow the task.
-    pub fn preview(&self, task: Task<'_>) -> Result<TableChange, StorageError> {
+    pub fn preview(&self, task: MaintenanceTask<'_>) -> Result<TableChange, StorageError> {
         let planned = block_on(ACCESS, async {
             let table = self.load().await?;
             let state = table.snapshot()?;
             self.table.check(state)?;
 
             Ok(match task {
-                Task::Compact => compaction(state, &groups(state)),
-                Task::Widen(contract) => {
-                    let Widened {
+                MaintenanceTask::Compact => compaction(state, &groups(state)),
+                MaintenanceTask::Widen(contract) => {
+                    let WidenedTable {
                         columns, groups, ..
                     } = self.table.widened(state, contract)?;
                     TableChange {
@@ -179,9 +179,9 @@ impl ExistingTable {
                         ..compaction(state, &groups)
                     }
                 }
-                Task::Vacuum(keep) => self.vacuum(&table, keep, true).await?,
-                Task::Restore(version) => {
-                    let undo = Undo::plan(&table, version).await?;
+                MaintenanceTask::Vacuum(keep) => self.vacuum(&table, keep, true).await?,
+                MaintenanceTask::Restore(version) => {
+                    let undo = RestoreActions::plan(&table, version).await?;
                     let bytes = undo
                         .removed
                         .iter()
@@ -206,63 +206,66 @@ impl ExistingTable {
     ///
     /// # Errors
     /// As [`ExistingTable::preview`]. Also when a run writes to the table, or somebody else changes it at the same time.
-    pub fn carry_out(&self, task: Task<'_>) -> Result<TableChange, StorageError> {
+    pub fn carry_out(&self, task: MaintenanceTask<'_>) -> Result<TableChange, StorageError> {
         self.write(task).map_err(|error| self.failed(error))
     }
 
-    pub(super) fn claim(&self) -> Result<Staging, StorageError> {
+    pub(super) fn output_lock(&self) -> Result<StagingArea, StorageError> {
         self.staging(&self.table.path, Arc::clone(&self.interrupt))
     }
 
-    /// Claims `target`, and stages files where those of the table are staged.
+    /// Locks `target`, and stages files where those of the table are staged.
     pub(super) fn staging(
         &self,
         target: &Path,
         interrupt: Arc<AtomicBool>,
-    ) -> Result<Staging, StorageError> {
-        let place = if address(&self.table.path).is_some() {
+    ) -> Result<StagingArea, StorageError> {
+        let place = if remote_address(&self.table.path).is_some() {
             &self.root
         } else {
             &self.table.path
         };
-        Staging::open(&self.root, interrupt, Claims::default(), target, place)
+        StagingArea::open(&self.root, interrupt, OutputLocks::default(), target, place)
     }
 
-    fn write(&self, task: Task<'_>) -> Result<TableChange, StorageError> {
-        let mut staging = self.claim()?;
+    fn write(&self, task: MaintenanceTask<'_>) -> Result<TableChange, StorageError> {
+        let mut staging = self.output_lock()?;
         let change = self.preview(task)?;
         let load = || self.table.wait(self.load());
 
         let planned = match task {
-            Task::Compact | Task::Widen(_) if change.is_empty() => return Ok(change),
-            Task::Vacuum(keep) => {
+            MaintenanceTask::Compact | MaintenanceTask::Widen(_) if change.is_empty() => {
+                return Ok(change);
+            }
+            MaintenanceTask::Vacuum(keep) => {
                 return self
                     .table
                     .wait(async { self.vacuum(&self.load().await?, keep, false).await })
                     .map(|_| change);
             }
-            Task::Compact => {
+            MaintenanceTask::Compact => {
                 let found = load()?;
                 let groups = groups(found.snapshot().map_err(|error| self.table.failed(error))?);
                 rewritten(&self.table, groups, &mut staging)?
             }
-            Task::Widen(contract) => {
+            MaintenanceTask::Widen(contract) => {
                 let found = load()?;
                 let state = found.snapshot().map_err(|error| self.table.failed(error))?;
-                let Widened { table, groups, .. } = self
+                let WidenedTable { table, groups, .. } = self
                     .table
                     .widened(state, contract)
                     .map_err(|error| self.table.cannot_commit(error))?;
                 rewritten(&table, groups, &mut staging)?
             }
-            Task::Restore(version) => {
+            MaintenanceTask::Restore(version) => {
                 // If the restore then fails, these intervals only run again.
                 if let Some(first) = change.undone_runs.iter().min() {
-                    self.table.wait(position::remove_notes(&load()?, first))?;
+                    self.table
+                        .wait(sink_checkpoint::remove_markers(&load()?, first))?;
                 }
-                Change::upkeep(
+                DeltaChange::maintenance(
                     &self.table,
-                    Purpose::Restore(version),
+                    CommitPurpose::Restore(version),
                     Vec::new(),
                     Default::default(),
                 )
@@ -272,15 +275,15 @@ impl ExistingTable {
         self.commit(planned, staging, || Ok(change))
     }
 
-    /// Publishes a change, and calls `then` while the table is still claimed.
+    /// Publishes a change, and calls `then` while the table is still locked.
     pub(super) fn commit<T>(
         &self,
-        change: Change,
-        staging: Staging,
+        change: DeltaChange,
+        staging: StagingArea,
 
         then: impl FnOnce() -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        let staged = StagedUpkeep {
+        let staged = StagedMaintenance {
             table: self.table.clone(),
             change: Some(change),
             staging,
@@ -293,7 +296,7 @@ impl ExistingTable {
             &self.root,
             &crate::registration::file_connectors(),
             outputs,
-            &Batch::default(),
+            &BatchIdentity::default(),
             None,
         )?;
         let done = match outcome.unwritten.first() {
@@ -330,7 +333,7 @@ impl ExistingTable {
         let size = |file: &String| {
             std::fs::metadata(self.table.path.join(file)).map_or(0, |found| found.len())
         };
-        let bytes = address(&self.table.path)
+        let bytes = remote_address(&self.table.path)
             .is_none()
             .then(|| files.iter().map(size).sum());
         let change = TableChange {
@@ -349,7 +352,7 @@ impl ExistingTable {
     /// Says that the table is the problem, and not a sink.
     fn failed(&self, error: StorageError) -> StorageError {
         match error {
-            StorageError::Engine { message, .. } => StorageError::Engine {
+            StorageError::Other { message, .. } => StorageError::Other {
                 context: format!("cannot change the table `{}`", self.table.sink),
                 message,
             },
@@ -404,17 +407,17 @@ impl TableVersion {
 
 /// The change that replaces each group with one file.
 fn rewritten(
-    table: &Table,
+    table: &DeltaSinkTable,
     groups: Vec<Vec<ListedFile>>,
-    staging: &mut Staging,
-) -> Result<Change, StorageError> {
+    staging: &mut StagingArea,
+) -> Result<DeltaChange, StorageError> {
     let files = groups
         .iter()
         .map(|group| table.combine(group, Uuid::now_v7(), None, staging))
         .collect::<Result<_, _>>()?;
-    Ok(Change::upkeep(
+    Ok(DeltaChange::maintenance(
         table,
-        Purpose::Compact,
+        CommitPurpose::Compact,
         files,
         groups.into_iter().flatten().map(|file| file.name).collect(),
     ))
@@ -433,19 +436,19 @@ fn compaction(state: &DeltaTableState, groups: &[Vec<ListedFile>]) -> TableChang
 
 /// A commit without a run.
 #[derive(Debug)]
-struct StagedUpkeep {
-    table: Table,
-    change: Option<Change>,
-    staging: Staging,
+struct StagedMaintenance {
+    table: DeltaSinkTable,
+    change: Option<DeltaChange>,
+    staging: StagingArea,
 }
 
-impl StagedOutput<DeltaCommit> for StagedUpkeep {
-    fn published(&self) -> Published {
+impl StagedOutput<DeltaCommit> for StagedMaintenance {
+    fn published(&self) -> CommittedOutput {
         let files = self.change.iter().flat_map(|change| &change.files);
         let (rows, bytes) = files.fold((0, 0), |(rows, bytes), file| {
             (rows + file.rows, bytes + file.bytes)
         });
-        Published {
+        CommittedOutput {
             path: self.table.path.clone(),
             bytes,
             digest: String::new(),
@@ -453,12 +456,12 @@ impl StagedOutput<DeltaCommit> for StagedUpkeep {
         }
     }
 
-    fn prepare(&mut self, _: &Batch) -> Result<DeltaCommit, StorageError> {
+    fn prepare(&mut self, _: &BatchIdentity) -> Result<DeltaCommit, StorageError> {
         self.staging.prepare()?;
         let change = self.change.take().ok_or_else(|| {
             StorageError::bug("cannot change a table", "the change was already planned")
         })?;
-        self.table.plan_upkeep(change, &mut self.staging)
+        self.table.plan_maintenance(change, &mut self.staging)
     }
 
     fn keep(&mut self, is_needed: bool) {

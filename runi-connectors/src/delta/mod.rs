@@ -12,19 +12,19 @@ mod error;
 mod expire;
 mod file_statistics;
 mod history;
+mod idempotency;
 mod log;
 mod maintenance;
 mod old_files;
 mod parts;
-mod position;
 mod protocol;
 mod read;
 mod references;
 mod replace;
 mod restore;
 mod schema;
-mod series;
 mod sink;
+mod sink_checkpoint;
 mod statistics;
 mod step;
 mod storage;
@@ -32,7 +32,7 @@ mod vacuum;
 mod vectors;
 mod widen;
 
-pub use maintenance::{ExistingTable, TableChange, TableVersion, Task};
+pub use maintenance::{ExistingTable, MaintenanceTask, TableChange, TableVersion};
 
 use arrow::datatypes::FieldRef;
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoKernel;
@@ -60,7 +60,7 @@ const ACCESS: &str = "cannot access a Delta table";
 
 /// A table that a sink writes to. Its columns are compared with the table before any rows are written.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Table {
+pub struct DeltaSinkTable {
     /// The name of the sink.
     sink: String,
     path: PathBuf,
@@ -82,7 +82,7 @@ pub struct Table {
     notes: HashMap<String, serde_json::Value>,
 }
 
-impl Table {
+impl DeltaSinkTable {
     /// Compares the columns with an existing table.
     pub(crate) fn open(
         spec: &SinkSpec<'_>,

@@ -1,11 +1,11 @@
 //! The data files of a table, and their rows that have the same key as a new row.
 
-use super::Table;
+use super::DeltaSinkTable;
 use super::data_file::NewFile;
 use super::deletion_vector::{ReadError, read_vector};
 use super::storage::storage;
-use crate::common::new_keys::{KeySet, Match, NewKeys, WantedKeys};
-use crate::common::partition::Partition;
+use crate::common::new_keys::{KeyMatch, NewKeys, RankedKeySet, WantedKeys};
+use crate::common::partition::PartitionValues;
 use arrow::array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{CastOptions, cast_with_options, filter_record_batch};
@@ -50,23 +50,23 @@ pub(super) struct OldFile {
     /// The path in the table.
     pub(super) name: String,
     pub(super) file: DataFile,
-    pub(super) partition: Partition,
+    pub(super) partition: PartitionValues,
     metadata: ArrowReaderMetadata,
     /// The rows that are not in the table any more. They are never found.
     pub(super) deleted: Arc<DeletedRows>,
     /// The rows whose keys are new. `None` if there are none.
     found: Option<BooleanBuffer>,
     /// The keys of rows that stay, because they are newer.
-    newer: KeySet,
+    newer: RankedKeySet,
 }
 
-impl Table {
+impl DeltaSinkTable {
     /// The files that have rows with these keys, and the keys of which the table has a newer row.
     pub(super) fn files_with(
         &self,
         state: &DeltaTableState,
         keys: &mut NewKeys,
-    ) -> Result<(Vec<OldFile>, KeySet), StorageError> {
+    ) -> Result<(Vec<OldFile>, RankedKeySet), StorageError> {
         let mut files = self.old_files(list(state))?;
         while let Some(new) = keys.next_keys()? {
             files
@@ -89,7 +89,7 @@ impl Table {
                         bytes,
                         vector,
                     }: ListedFile| {
-            let partition = Partition(
+            let partition = PartitionValues(
                 self.partitioned_by
                     .iter()
                     .map(|name| (name.clone(), values.get(name).cloned().flatten()))
@@ -145,11 +145,11 @@ impl OldFile {
         Ok(Self {
             name,
             file,
-            partition: Partition::default(),
+            partition: PartitionValues::default(),
             metadata,
             deleted: Arc::default(),
             found: None,
-            newer: KeySet::default(),
+            newer: RankedKeySet::default(),
         })
     }
 
@@ -269,7 +269,7 @@ impl OldFile {
             );
 
             found.append_n(batch.num_rows(), false);
-            for Match { row, key, is_newer } in keys.find(new, &columns)? {
+            for KeyMatch { row, key, is_newer } in keys.find(new, &columns)? {
                 match (self.deleted.contains(first + row), is_newer) {
                     (true, _) => {}
                     (false, true) => _ = self.newer.insert(key, u64::MAX),

@@ -1,13 +1,13 @@
 //! The earlier files in a larger one.
 //!
 //! A run can replace the rows that an earlier run has added, because the names of their files contain the ID of the commit. When small files
-//! become a larger one, this file notes which of its rows come from which commit.
+//! become a larger one, this file records which of its rows come from which commit.
 
-use super::Table;
+use super::DeltaSinkTable;
 use super::data_file::{NewFile, file_id};
+use super::idempotency::{LastCommits, PreviousCommit};
 use super::old_files::{ListedFile, OldFile, list};
-use super::series::{Earlier, LastCommits};
-use crate::common::staging::Staging;
+use crate::common::staging::StagingArea;
 use arrow::buffer::BooleanBuffer;
 use deltalake_core::table::state::DeltaTableState;
 use parquet::file::metadata::FileMetaData;
@@ -21,36 +21,36 @@ const KEY: &str = "runi.parts";
 
 /// The rows of one earlier file: its ID, if a sink has written it, and the number of its rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Part(Option<Uuid>, usize);
+pub(super) struct CompactedPart(Option<Uuid>, usize);
 
-impl Part {
-    fn is_of(self, commit: Earlier) -> bool {
+impl CompactedPart {
+    fn is_of(self, commit: PreviousCommit) -> bool {
         self.0.is_some_and(|id| commit.has_file(id))
     }
 }
 
 /// The parts of a file, in the order of its rows and without the deleted ones. It has one part if it has never been combined with others.
-pub(super) fn parts(file: &OldFile) -> Vec<Part> {
+pub(super) fn parts(file: &OldFile) -> Vec<CompactedPart> {
     parts_without(file, &BooleanBuffer::new_unset(file.stored_rows()))
 }
 
 /// As [`parts`], also without the `erased` rows. These have no newer versions, so their parts can still be replaced.
-pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<Part> {
+pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<CompactedPart> {
     let stored = noted(file.metadata())
-        .unwrap_or_else(|| vec![Part(file_id(&file.name), file.stored_rows())]);
+        .unwrap_or_else(|| vec![CompactedPart(file_id(&file.name), file.stored_rows())]);
     let mut start = 0;
-    let remaining = stored.into_iter().map(|Part(id, rows)| {
+    let remaining = stored.into_iter().map(|CompactedPart(id, rows)| {
         let deleted = file.deleted.count_in(start..start + rows);
         let erased = erased.slice(start, rows).count_set_bits();
         start += rows;
         // A part that has lost rows cannot be replaced, because newer versions of these rows may be in other files.
-        Part(id.filter(|_| deleted == 0), rows - deleted - erased)
+        CompactedPart(id.filter(|_| deleted == 0), rows - deleted - erased)
     });
     remaining.collect()
 }
 
 /// Joins the parts that no run can replace any more, because their commit is not the last one of its sink.
-pub(super) fn join_final(parts: &mut Vec<Part>, last: &LastCommits) {
+pub(super) fn join_final(parts: &mut Vec<CompactedPart>, last: &LastCommits) {
     parts
         .iter_mut()
         .for_each(|part| part.0 = part.0.filter(|id| last.have_file(*id)));
@@ -62,10 +62,10 @@ pub(super) fn join_final(parts: &mut Vec<Part>, last: &LastCommits) {
 }
 
 /// The parts that the file itself lists. `None` if they do not cover its rows.
-fn noted(file: &FileMetaData) -> Option<Vec<Part>> {
+fn noted(file: &FileMetaData) -> Option<Vec<CompactedPart>> {
     let pairs = file.key_value_metadata()?;
     let text = pairs.iter().find(|pair| pair.key == KEY)?.value.as_ref()?;
-    let parts: Vec<Part> = serde_json::from_str(text).ok()?;
+    let parts: Vec<CompactedPart> = serde_json::from_str(text).ok()?;
     let rows = parts
         .iter()
         .try_fold(0_usize, |sum, part| sum.checked_add(part.1))?;
@@ -73,15 +73,15 @@ fn noted(file: &FileMetaData) -> Option<Vec<Part>> {
 }
 
 /// The entry for the metadata of a file with these parts.
-pub(super) fn note(parts: &[Part]) -> Result<Vec<(String, String)>, StorageError> {
+pub(super) fn note(parts: &[CompactedPart]) -> Result<Vec<(String, String)>, StorageError> {
     let text =
-        serde_json::to_string(parts).map_err(StorageError::engine("cannot describe a file"))?;
+        serde_json::to_string(parts).map_err(StorageError::context("cannot describe a file"))?;
     Ok(vec![(KEY.to_owned(), text)])
 }
 
 /// The larger files that have rows of an earlier commit.
 #[derive(Debug, Default)]
-pub(super) struct Reduced {
+pub(super) struct ReducedFiles {
     pub(super) names: BTreeSet<String>,
     /// The number of their parts that belong to the commit.
     pub(super) parts: usize,
@@ -89,18 +89,18 @@ pub(super) struct Reduced {
     pub(super) rest: Vec<NewFile>,
 }
 
-impl Table {
+impl DeltaSinkTable {
     /// Finds the rows of an earlier commit in larger files, and writes the other rows of these files again.
     pub(super) fn without_parts(
         &self,
         state: &DeltaTableState,
-        commit: Earlier,
-        staging: &mut Staging,
-    ) -> Result<Reduced, StorageError> {
+        commit: PreviousCommit,
+        staging: &mut StagingArea,
+    ) -> Result<ReducedFiles, StorageError> {
         let is_own = |file: &ListedFile| file_id(&file.name).is_some_and(|id| commit.has_file(id));
         let (own, others): (Vec<_>, Vec<_>) = list(state).into_iter().partition(is_own);
         if own.len() >= commit.files {
-            return Ok(Reduced::default());
+            return Ok(ReducedFiles::default());
         }
 
         let search = |file: OldFile| {
@@ -115,7 +115,7 @@ impl Table {
         };
         let found = self.old_files(others)?.into_iter().filter_map(search);
 
-        let mut reduced = Reduced::default();
+        let mut reduced = ReducedFiles::default();
         for (file, mut parts, count) in found {
             parts.retain(|part| !part.is_of(commit));
             let rest = self.write_rest(

@@ -9,8 +9,10 @@ use arrow::datatypes::{Schema, SchemaRef};
 use deltalake_core::kernel::{Action, DeletionVectorDescriptor, LogicalFileView};
 use deltalake_core::{DeltaTable, DeltaTableError};
 use object_store::ObjectStoreExt;
-use runi_formats::parquet::{DeletedRows, ParquetFile, ParquetReader, TableName, footer};
-use runi_formats::typed::{Fields, Layout};
+use runi_formats::parquet::{
+    DeletedRows, ParquetFile, ParquetReader, VersionedTableName, read_footer,
+};
+use runi_formats::typed::{BatchLayout, SourceFields};
 use runi_io::StorageError;
 use runi_io::runtime::block_on;
 use runi_io::source::local::{check_inside, display_path, no_input, resolve};
@@ -21,7 +23,7 @@ use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 /// The newest version of a table.
-struct Log {
+struct DeltaLogSnapshot {
     version: u64,
     schema: SchemaRef,
     /// The files of this version, sorted by path.
@@ -40,11 +42,11 @@ struct ActiveFile {
     vector: Option<DeletionVectorDescriptor>,
 }
 
-struct Table {
+struct DeltaSourceTable {
     /// The path for messages.
     shown: String,
     root: PathBuf,
-    log: Log,
+    log: DeltaLogSnapshot,
 }
 
 /// Opens the newest version of a table.
@@ -55,7 +57,7 @@ pub(crate) fn open(
     spec: &SourceSpec<'_>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
-    let Table { shown, root, log } = table(spec)?;
+    let DeltaSourceTable { shown, root, log } = table(spec)?;
     if let Some(contract) = spec
         .contract
         .filter(|_| spec.read_before.is_some() && log.files.is_empty())
@@ -63,7 +65,7 @@ pub(crate) fn open(
         return Ok(OpenSource::empty(contract));
     }
 
-    let (fields, drift) = Fields::new(spec, &shown, &log.schema)?;
+    let (fields, drift) = SourceFields::new(spec, &shown, &log.schema)?;
     let drift = drift::check(spec, drift)?;
 
     let mut parts = Vec::new();
@@ -73,8 +75,8 @@ pub(crate) fn open(
         .filter(|active| active.is_needed(spec, &fields, &log.schema))
     {
         let file = data_file(spec, &root, &shown, &active.path, active.bytes)?;
-        let metadata = footer(spec, &file)?;
-        let layout = Layout::new(&fields, metadata.schema(), &active.partition)?;
+        let metadata = read_footer(spec, &file)?;
+        let layout = BatchLayout::new(&fields, metadata.schema(), &active.partition)?;
         let open = |path: &str, bytes| data_file(spec, &root, &shown, path, bytes);
         let deleted = match active.vector.map(|vector| {
             read_vector(
@@ -99,7 +101,7 @@ pub(crate) fn open(
     let reader = ParquetReader::new(
         parts,
         options.rows_for(&fields.schema),
-        Some(TableName {
+        Some(VersionedTableName {
             shown,
             version: log.version,
         }),
@@ -117,7 +119,7 @@ pub(crate) fn open(
 /// # Errors
 /// As [`open`], except for drift.
 pub(crate) fn list_files(spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {
-    let Table { shown, root, log } = table(spec)?;
+    let DeltaSourceTable { shown, root, log } = table(spec)?;
     let file = |active: &ActiveFile| {
         active
             .vector
@@ -129,7 +131,7 @@ pub(crate) fn list_files(spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>,
 }
 
 /// Finds the table, reads its log and rejects unsupported features.
-fn table(spec: &SourceSpec<'_>) -> Result<Table, StorageError> {
+fn table(spec: &SourceSpec<'_>) -> Result<DeltaSourceTable, StorageError> {
     let root = match scheme(&spec.location.path) {
         Some(_) => PathBuf::from(&spec.location.path),
         None => local_table(spec)?,
@@ -143,7 +145,7 @@ fn table(spec: &SourceSpec<'_>) -> Result<Table, StorageError> {
         read_log(&root, since, !spec.needed.is_empty()),
     )? {
         Ok(Some(log)) => log,
-        Ok(None) if runi_io::path::address(&root).is_some() => return Err(no_input(spec)),
+        Ok(None) if runi_io::path::remote_address(&root).is_some() => return Err(no_input(spec)),
         Ok(None) => {
             return Err(bad(
                 "cannot be read as a Delta table: its log is empty".to_owned()
@@ -172,7 +174,7 @@ fn table(spec: &SourceSpec<'_>) -> Result<Table, StorageError> {
                 .to_owned(),
         ));
     }
-    Ok(Table { shown, root, log })
+    Ok(DeltaSourceTable { shown, root, log })
 }
 
 /// The directory of a table, without links.
@@ -207,7 +209,7 @@ fn data_file(
             format!("refers to the file `{path}`, which is outside of the table"),
         ));
     }
-    match runi_io::path::address(root) {
+    match runi_io::path::remote_address(root) {
         Some(address) => table_file(address, path, bytes),
         None => runi_io::source::local::data_file(spec, root.join(relative)),
     }
@@ -236,7 +238,7 @@ impl ActiveFile {
     }
 
     /// Whether the scenario may need rows of this file. `table` has the columns of the table.
-    fn is_needed(&self, spec: &SourceSpec<'_>, fields: &Fields, table: &Schema) -> bool {
+    fn is_needed(&self, spec: &SourceSpec<'_>, fields: &SourceFields, table: &Schema) -> bool {
         if !spec.needs(&self.partition) {
             return false;
         }
@@ -324,7 +326,7 @@ async fn read_log(
     root: &Path,
     since: Option<(u64, SystemTime)>,
     with_statistics: bool,
-) -> Result<Option<Log>, DeltaTableError> {
+) -> Result<Option<DeltaLogSnapshot>, DeltaTableError> {
     let Some(table) = super::log::load(root).await? else {
         return Ok(None);
     };
@@ -358,7 +360,7 @@ async fn read_log(
         .metadata()
         .configuration()
         .get("delta.columnMapping.mode");
-    Ok(Some(Log {
+    Ok(Some(DeltaLogSnapshot {
         version: state.version(),
         schema: state.snapshot().arrow_schema(),
         files,

@@ -1,16 +1,16 @@
 //! Removes the rows of a table that have the same key as a new row. Their files get a deletion vector, or are written
 //! again without them.
 
-use super::Table;
+use super::DeltaSinkTable;
 use super::data_file::NewFile;
 use super::old_files::OldFile;
-use super::vectors::Vectors;
+use super::vectors::DeletionVectors;
 use crate::common::new_keys::{NewKeys, WantedKeys};
-use crate::common::staging::Staging;
+use crate::common::staging::StagingArea;
 use arrow::datatypes::{FieldRef, Schema, SchemaRef};
 use deltalake_core::table::state::DeltaTableState;
 use rayon::prelude::*;
-use runi_formats::encode::{EncodeError, Encoder, Output};
+use runi_formats::encode::{EncodeError, FileEncoder, HashingOutput};
 use runi_formats::parquet::ParquetEncoder;
 use runi_io::{StorageError, temp};
 use std::collections::BTreeMap;
@@ -24,22 +24,22 @@ const SMALL: u64 = 2 << 20;
 
 /// The files that lose rows, and what happens to their other rows.
 #[derive(Debug, Default)]
-pub(super) struct Replaced {
+pub(super) struct ReplacedFiles {
     pub(super) old: Vec<OldFile>,
-    pub(super) vectors: Vectors,
+    pub(super) vectors: DeletionVectors,
     /// The other rows of the files without a new vector.
     pub(super) rest: Vec<NewFile>,
 }
 
-impl Table {
+impl DeltaSinkTable {
     /// Removes the rows with these keys. Removes those rows from `new` of which the table has a newer version.
     pub(super) fn replace(
         &self,
         state: &DeltaTableState,
         keys: &mut NewKeys,
         new: &mut Vec<NewFile>,
-        staging: &mut Staging,
-    ) -> Result<Replaced, StorageError> {
+        staging: &mut StagingArea,
+    ) -> Result<ReplacedFiles, StorageError> {
         let (files, newer) = self.files_with(state, keys)?;
 
         let schema = state.snapshot().arrow_schema();
@@ -69,7 +69,7 @@ impl Table {
             &[],
             staging,
         )?;
-        Ok(Replaced {
+        Ok(ReplacedFiles {
             old: files,
             vectors,
             rest,
@@ -82,7 +82,7 @@ impl Table {
         files: impl IntoIterator<Item = &'a OldFile>,
         schema: &SchemaRef,
         metadata: &[(String, String)],
-        staging: &mut Staging,
+        staging: &mut StagingArea,
     ) -> Result<Vec<NewFile>, StorageError> {
         let groups = groups(files);
         let staged = groups
@@ -153,7 +153,7 @@ pub(super) fn write_rows(
     };
     let fields: Vec<FieldRef> = schema.fields().iter().filter(is_stored).cloned().collect();
     let mut encoder = Box::new(ParquetEncoder::new(
-        Output::new(output),
+        HashingOutput::new(output),
         &fields,
         metadata,
         None,

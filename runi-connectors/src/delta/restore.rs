@@ -3,21 +3,21 @@
 use super::commit::CommitError;
 use super::data_file::{add_action, file_id};
 use super::deletion_vector::file_of;
+use super::idempotency::{CommitMarks, MAINTENANCE, PREFIX, PreviousCommit, UNDONE};
 use super::log::actions;
-use super::position::{Positions, ask};
-use super::series::{Earlier, Marks, PREFIX, UNDONE, UPKEEP};
+use super::sink_checkpoint::{SinkCheckpoints, ask};
 use deltalake_core::kernel::{Add, Metadata, Remove, Transaction};
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, ObjectStoreError};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use runi_io::StorageError;
-use runi_io::connector::Target;
+use runi_io::connector::StateTarget;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The changes that undo all versions after an earlier one.
 #[derive(Debug)]
-pub(super) struct Undo {
+pub(super) struct RestoreActions {
     pub(super) removed: Vec<Remove>,
     pub(super) added: Vec<Add>,
     /// The earlier metadata. `None` if it is still the same.
@@ -28,7 +28,7 @@ pub(super) struct Undo {
     pub(super) runs: Vec<String>,
 }
 
-impl Undo {
+impl RestoreActions {
     pub(super) async fn plan(table: &DeltaTable, version: u64) -> Result<Self, CommitError> {
         let state = table.snapshot()?;
         if version >= state.version() {
@@ -81,7 +81,7 @@ impl Undo {
                 .transaction_version(&earlier.log_store(), &name)
                 .await?;
             if let Some((positions, id)) =
-                Positions::of_mark(&name).zip(number.filter(|id| *id != UNDONE))
+                SinkCheckpoints::of_mark(&name).zip(number.filter(|id| *id != UNDONE))
                 && let Err(ObjectStoreError::NotFound { .. }) = table
                     .log_store()
                     .object_store(None)
@@ -106,11 +106,11 @@ impl Undo {
     }
 }
 
-/// Whether another program has gone back to a version before this commit. Unlike [`Undo`], it keeps the marks of the sink.
+/// Whether another program has gone back to a version before this commit. Unlike [`RestoreActions`], it keeps the marks of the sink.
 pub(super) async fn is_undone(
     table: &DeltaTable,
-    marks: &Marks,
-    commit: Earlier,
+    marks: &CommitMarks,
+    commit: PreviousCommit,
 ) -> DeltaResult<bool> {
     let state = table.snapshot()?;
     let is_own = |path: &str| file_id(path).is_some_and(|id| commit.has_file(id));
@@ -131,7 +131,7 @@ pub(super) async fn is_undone(
 }
 
 /// Fails if another program has undone the last run. The notes of its interval would still say that it is done.
-pub(crate) fn check_restores(target: &Target<'_>) -> Result<(), StorageError> {
+pub(crate) fn check_restores(target: &StateTarget<'_>) -> Result<(), StorageError> {
     let path = &target.location.path;
     let found = ask(target, path, |table| async move {
         foreign_restore(&table, path).await
@@ -142,7 +142,8 @@ pub(crate) fn check_restores(target: &Target<'_>) -> Result<(), StorageError> {
 /// A sentence for the user, if another program has undone the last run.
 pub(super) async fn foreign_restore(table: &DeltaTable, path: &str) -> DeltaResult<Option<String>> {
     let is_own = |entry: &str| {
-        entry.contains("\"runi.run\"") || entry.contains(UPKEEP) && entry.contains("\"RESTORE\"")
+        entry.contains("\"runi.run\"")
+            || entry.contains(MAINTENANCE) && entry.contains("\"RESTORE\"")
     };
     Ok(restored_before(table, is_own).await?.map(|to| {
         let version = to.map_or_else(|| "VERSION".to_owned(), |version| version.to_string());
@@ -252,7 +253,7 @@ async fn undone(
             };
             names.extend(
                 text("txn", "appId")
-                    .filter(|name| name.starts_with(PREFIX) && !name.starts_with(UPKEEP)),
+                    .filter(|name| name.starts_with(PREFIX) && !name.starts_with(MAINTENANCE)),
             );
             runs.extend(text("commitInfo", "runi.run"));
         }

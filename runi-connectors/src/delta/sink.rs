@@ -1,22 +1,24 @@
 //! A sink that writes to a Delta table.
 
-use super::Table;
+use super::DeltaSinkTable;
 use super::connector::DeltaCommit;
 use super::data_file::NewFile;
 use crate::common::data_files::{DataFiles, WrittenFile};
 use crate::common::new_keys::{NewKeys, without_deleted};
-use crate::common::staging::Staging;
+use crate::common::staging::StagingArea;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, FieldRef};
-use runi_formats::Encoding;
+use runi_formats::FileEncoding;
 use runi_formats::encode::columns;
 use runi_io::StorageError;
 use runi_io::digests::digest;
-use runi_io::path::address;
+use runi_io::path::remote_address;
 use runi_io::rows::DELETED;
-use runi_io::sink::{Batch, Published, Sink, SinkSpec, Staged, StagedOutput};
+use runi_io::sink::{
+    BatchIdentity, BoxedStagedOutput, CommittedOutput, SinkSpec, SinkWriter, StagedOutput,
+};
 use runi_io::temp::remove;
-use runi_model::ir::{Format, WriteMode};
+use runi_model::ir::{StorageFormat, WriteMode};
 use std::path::Path;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -24,36 +26,36 @@ use uuid::Uuid;
 /// Dropping it removes its files.
 #[derive(Debug)]
 struct TableSink {
-    table: Table,
+    table: DeltaSinkTable,
     files: DataFiles,
     /// Whether the last column of a batch tells which rows only remove others, and are not written.
     drops_deleted: bool,
     /// The keys of the new rows. `None` if no single rows are replaced.
     keys: Option<NewKeys>,
-    staging: Staging,
+    staging: StagingArea,
 }
 
 #[derive(Debug)]
 struct StagedTable {
-    published: Published,
-    table: Table,
+    published: CommittedOutput,
+    table: DeltaSinkTable,
     files: Vec<NewFile>,
     keys: Option<NewKeys>,
-    staging: Staging,
+    staging: StagingArea,
 }
 
-/// Claims a table. `target` is its directory.
+/// Locks a table. `target` is its directory.
 pub(crate) fn open(
     spec: &SinkSpec<'_>,
     target: &Path,
-    mut staging: Staging,
-) -> Result<Box<dyn Sink<DeltaCommit>>, StorageError> {
-    if address(target).is_none() {
+    mut staging: StagingArea,
+) -> Result<Box<dyn SinkWriter<DeltaCommit>>, StorageError> {
+    if remote_address(target).is_none() {
         check_links(target, &mut staging)?;
     }
     let fields = columns::delta_fields(&spec.schema)
         .map_err(|why| StorageError::sink(spec.name, why.to_string()))?;
-    let table = Table::open(spec, target, &fields)?;
+    let table = DeltaSinkTable::open(spec, target, &fields)?;
     let keys = NewKeys::new(spec, &fields, staging.directory())?;
 
     // To compute the history of a row, its end is needed with the other versions.
@@ -67,7 +69,7 @@ pub(crate) fn open(
         target,
         fields.into_iter().chain(ends).collect(),
         partitioned_by,
-        Encoding::plain(Format::parquet()),
+        FileEncoding::plain(StorageFormat::parquet()),
     );
 
     Ok(Box::new(TableSink {
@@ -81,7 +83,7 @@ pub(crate) fn open(
 
 /// A commit is a hard link, so that two writers cannot make the same one. Without this check, a file system without links would refuse it
 /// only when the other outputs are already published.
-fn check_links(target: &Path, staging: &mut Staging) -> Result<(), StorageError> {
+fn check_links(target: &Path, staging: &mut StagingArea) -> Result<(), StorageError> {
     let ((file, _), (link, _)) = (staging.create()?, staging.create()?);
     remove(&link)?;
     std::fs::hard_link(&file, &link).map_err(StorageError::io(
@@ -111,7 +113,7 @@ pub(super) fn new_files(files: Vec<WrittenFile>) -> Vec<NewFile> {
         .collect()
 }
 
-impl Sink<DeltaCommit> for TableSink {
+impl SinkWriter<DeltaCommit> for TableSink {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         if let Some(keys) = &mut self.keys {
             keys.add(batch)?;
@@ -124,7 +126,7 @@ impl Sink<DeltaCommit> for TableSink {
         }
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged<DeltaCommit>, StorageError> {
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<DeltaCommit>, StorageError> {
         let Self {
             table,
             files,
@@ -148,7 +150,7 @@ impl Sink<DeltaCommit> for TableSink {
             files.iter().map(|file| file.rows).sum(),
             files.iter().map(|file| file.bytes).sum(),
         );
-        let published = Published {
+        let published = CommittedOutput {
             path: table.path.clone(),
             bytes,
             digest,
@@ -166,11 +168,11 @@ impl Sink<DeltaCommit> for TableSink {
 }
 
 impl StagedOutput<DeltaCommit> for StagedTable {
-    fn published(&self) -> Published {
+    fn published(&self) -> CommittedOutput {
         self.published.clone()
     }
 
-    fn prepare(&mut self, batch: &Batch) -> Result<DeltaCommit, StorageError> {
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<DeltaCommit, StorageError> {
         self.staging.prepare()?;
         self.table.plan(
             std::mem::take(&mut self.files),

@@ -1,19 +1,19 @@
 //! Publishes a commit: moves its rows into the table, and creates the next entry of the log, if this entry does not exist yet.
 
-use super::checkpoint::Checkpoints;
-use super::commit::{Change, CommitError, Entry};
+use super::checkpoint::LogCheckpointPolicy;
+use super::commit::{CommitError, DeltaChange, DeltaLogEntry};
 use super::connector::DeltaCommit;
 use super::data_file::NewFile;
 use super::log::load;
-use super::storage::{EntryId, Placed, Storage, UploadedFiles, storage};
-use super::{ACCESS, Table};
+use super::storage::{EntryId, FilePlacement, TableStorage, UploadedFiles, storage};
+use super::{ACCESS, DeltaSinkTable};
 use crate::common::new_keys::NewKeys;
-use crate::common::staging::Staging;
+use crate::common::staging::StagingArea;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
 use runi_io::StorageError;
 use runi_io::path::relocate;
 use runi_io::runtime::block_on;
-use runi_io::sink::{Batch, Ending};
+use runi_io::sink::{BatchIdentity, CommitOutcome};
 use runi_io::temp::{self, TRIES, create_in};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 /// A commit whose files are complete, and only have to be moved.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct TableStep {
-    change: Change,
+    change: DeltaChange,
     /// The staged entry for the log.
     entry: PathBuf,
     version: u64,
@@ -38,31 +38,31 @@ pub(crate) struct TableStep {
 const CHANGED: &str = "was not written: somebody else changed it while the run published";
 
 /// The state of a table whose next entry was created by somebody else, perhaps by this commit itself.
-enum Found {
+enum ConflictState {
     /// With the version of the commit.
     Committed(u64),
     /// A phrase that continues the sentence after the path of the table.
     Refused(String),
     /// Somebody deleted the rows.
     Deleted,
-    Next(Entry),
+    Next(DeltaLogEntry),
 }
 
-impl Table {
+impl DeltaSinkTable {
     /// Plans a commit of new files, and stages its entry for the log.
     pub(super) fn plan(
         &self,
         files: Vec<NewFile>,
-        batch: &Batch,
+        batch: &BatchIdentity,
         keys: Option<&mut NewKeys>,
-        staging: &mut Staging,
+        staging: &mut StagingArea,
     ) -> Result<DeltaCommit, StorageError> {
         if files.iter().any(|file| !file.staged.exists()) {
             return Err(StorageError::io("write", &self.path)(
                 io::ErrorKind::NotFound.into(),
             ));
         }
-        let mut change = Change::new(self, batch, files);
+        let mut change = DeltaChange::new(self, batch, files);
         let planned = block_on(ACCESS, change.plan(batch, keys, staging))?;
         match planned.map_err(|error| self.cannot_commit(error))? {
             Some((entry, before)) => self.stage(change, entry, before, staging),
@@ -71,10 +71,10 @@ impl Table {
     }
 
     /// Plans a commit that only looks after the table.
-    pub(super) fn plan_upkeep(
+    pub(super) fn plan_maintenance(
         &self,
-        change: Change,
-        staging: &mut Staging,
+        change: DeltaChange,
+        staging: &mut StagingArea,
     ) -> Result<DeltaCommit, StorageError> {
         let planned = block_on(ACCESS, async {
             let found = load(&self.path).await?;
@@ -98,16 +98,16 @@ impl Table {
 
     fn stage(
         &self,
-        change: Change,
-        entry: Entry,
+        change: DeltaChange,
+        entry: DeltaLogEntry,
         before: Option<i64>,
-        staging: &mut Staging,
+        staging: &mut StagingArea,
     ) -> Result<DeltaCommit, StorageError> {
         let (path, file) = staging.create()?;
         write_synced(file, &entry.text).map_err(StorageError::io("write", &self.path))?;
 
         let (storage, files) = (storage(&self.path), change.placed());
-        if runi_io::path::address(&self.path).is_some() {
+        if runi_io::path::remote_address(&self.path).is_some() {
             staging.uploaded(Box::new(UploadedFiles {
                 table: self.path.clone(),
                 files: files.clone(),
@@ -115,7 +115,7 @@ impl Table {
         }
         storage.prepare(&path, &files)?;
 
-        let Entry {
+        let DeltaLogEntry {
             version,
             checkpoint_interval,
             ..
@@ -132,7 +132,7 @@ impl Table {
     }
 }
 
-fn entry_before(storage: &dyn Storage, version: u64) -> Result<Option<EntryId>, StorageError> {
+fn entry_before(storage: &dyn TableStorage, version: u64) -> Result<Option<EntryId>, StorageError> {
     version
         .checked_sub(1)
         .map_or(Ok(None), |previous| storage.entry(previous))
@@ -160,19 +160,21 @@ impl TableStep {
 
     /// Adapts the paths after the workspace was moved. On another disk, its files are copies.
     pub(crate) fn relocate(&mut self, from: &Path, to: &Path) -> Result<(), StorageError> {
-        let Change {
+        let DeltaChange {
             files,
             table,
-            position,
+            checkpoint,
             vectors,
             ..
         } = &mut self.change;
-        let position = position.iter_mut().map(|position| &mut position.staged);
+        let checkpoint = checkpoint
+            .iter_mut()
+            .map(|checkpoint| &mut checkpoint.staged);
         let vectors = vectors.file.iter_mut().map(|(staged, _)| staged);
         for path in files
             .iter_mut()
             .map(|file| &mut file.staged)
-            .chain(position)
+            .chain(checkpoint)
             .chain(vectors)
             .chain([&mut self.entry, &mut table.path])
         {
@@ -188,7 +190,7 @@ impl TableStep {
     }
 
     /// Adds the commit to the log, unless this has already been done, or the table does not accept it any more.
-    pub(crate) fn publish(&self) -> Result<Ending, StorageError> {
+    pub(crate) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         let (storage, files) = (storage(self.table()), self.change.placed());
         let (mut version, mut is_next) = (self.version, self.follows_the_log(&*storage)?);
         for _ in 0..TRIES {
@@ -198,16 +200,16 @@ impl TableStep {
 
             let looked = block_on(ACCESS, self.look(&files))?;
             match looked.map_err(|error| self.change.table.failed(error))? {
-                Found::Committed(version) => return self.complete(&*storage, version),
-                Found::Refused(why) => {
+                ConflictState::Committed(version) => return self.complete(&*storage, version),
+                ConflictState::Refused(why) => {
                     storage.withdraw(&files)?;
-                    return Ok(Ending::refused(why));
+                    return Ok(CommitOutcome::refused(why));
                 }
-                Found::Deleted => {
+                ConflictState::Deleted => {
                     storage.withdraw(&files)?;
-                    return Ok(Ending::NotWritten(NotWritten::Deleted));
+                    return Ok(CommitOutcome::NotWritten(NotWritten::Deleted));
                 }
-                Found::Next(entry) => {
+                ConflictState::Next(entry) => {
                     storage.create_log()?;
                     temp::remove(&self.entry)?;
                     // Staged files are in a hidden directory of their place.
@@ -233,7 +235,7 @@ impl TableStep {
     }
 
     /// Whether the table is as it was when the commit was planned.
-    fn follows_the_log(&self, storage: &dyn Storage) -> Result<bool, StorageError> {
+    fn follows_the_log(&self, storage: &dyn TableStorage) -> Result<bool, StorageError> {
         if self.version == 0 {
             storage.is_new()
         } else {
@@ -243,9 +245,13 @@ impl TableStep {
 
     /// Syncs the commit with this version, and creates a checkpoint if it is time for one. The commit is valid without a checkpoint, so
     /// errors of the checkpoint are only logged.
-    fn complete(&self, storage: &dyn Storage, version: u64) -> Result<Ending, StorageError> {
+    fn complete(
+        &self,
+        storage: &dyn TableStorage,
+        version: u64,
+    ) -> Result<CommitOutcome, StorageError> {
         storage.sync(version)?;
-        let checkpoints = Checkpoints {
+        let checkpoints = LogCheckpointPolicy {
             interval: self.checkpoint_interval,
             is_stream: self.change.is_stream,
         };
@@ -257,11 +263,11 @@ impl TableStep {
                 tracing::warn!(table = %self.table().display(), %error, "cannot write a checkpoint");
             }
         }
-        Ok(Ending::Published)
+        Ok(CommitOutcome::Published)
     }
 
-    async fn look(&self, files: &[Placed]) -> DeltaResult<Found> {
-        let Change { table, marks, .. } = &self.change;
+    async fn look(&self, files: &[FilePlacement]) -> DeltaResult<ConflictState> {
+        let DeltaChange { table, marks, .. } = &self.change;
         let found = load(&table.path).await?;
         let last = match &found {
             Some(found) => marks.last_commit(found).await?,
@@ -277,25 +283,27 @@ impl TableStep {
             .await?
             .or(marks.are_of(last).then_some(self.version))
         {
-            return Ok(Found::Committed(version));
+            return Ok(ConflictState::Committed(version));
         }
 
         let storage = storage(&table.path);
         let is_lost =
-            |(staged, name): &Placed| !staged.exists() && !storage.has(name).unwrap_or(true);
+            |(staged, name): &FilePlacement| !staged.exists() && !storage.has(name).unwrap_or(true);
         let is_unchanged = next == self.version && self.follows_the_log(&*storage).unwrap_or(false);
         Ok(if files.iter().any(is_lost) {
-            Found::Deleted
+            ConflictState::Deleted
         } else if last != self.before || (self.change.needs_same_version() && !is_unchanged) {
-            Found::Refused(CHANGED.to_owned())
+            ConflictState::Refused(CHANGED.to_owned())
         } else {
             match self.change.entry(found.as_ref()).await {
-                Ok(entry) => Found::Next(entry),
+                Ok(entry) => ConflictState::Next(entry),
                 // The reason would be that somebody else has rewritten the table, but this has just happened.
                 Err(CommitError::Refused(_)) if self.change.replaces_rows() => {
-                    Found::Refused(CHANGED.to_owned())
+                    ConflictState::Refused(CHANGED.to_owned())
                 }
-                Err(CommitError::Refused(why)) => Found::Refused(format!("was not written: {why}")),
+                Err(CommitError::Refused(why)) => {
+                    ConflictState::Refused(format!("was not written: {why}"))
+                }
                 Err(CommitError::Library(error)) => return Err(error),
                 Err(CommitError::Engine(error)) => {
                     return Err(DeltaTableError::generic(error.to_string()));

@@ -1,8 +1,8 @@
 //! Deletes the files that only old versions of a table need.
 
 use super::log::actions;
-use super::position;
 use super::references::ReferencedFiles;
+use super::sink_checkpoint;
 use chrono::{DateTime, Utc};
 use deltalake_core::kernel::Remove;
 use deltalake_core::operations::vacuum::VacuumMode;
@@ -74,7 +74,7 @@ pub(super) async fn outdated(
     files.dedup();
     // The library leaves out directories that start with `_`.
     files.extend(
-        position::outdated(table, before)
+        sink_checkpoint::outdated(table, before)
             .await?
             .iter()
             .map(Path::to_string),

@@ -1,13 +1,13 @@
 //! Removes rows without writing their files again: a deletion vector tells readers to skip them.
 
-use super::Table;
+use super::DeltaSinkTable;
 use super::data_file::add_action;
 use super::deletion_vector::VectorFile;
 use super::old_files::OldFile;
 use super::protocol::require_feature;
 use super::step::write_synced;
-use super::storage::Placed;
-use crate::common::staging::Staging;
+use super::storage::FilePlacement;
+use crate::common::staging::StagingArea;
 use deltalake_core::DeltaResult;
 use deltalake_core::kernel::{Add, DeletionVectorDescriptor, Metadata, MetadataExt, Protocol};
 use deltalake_core::table::state::DeltaTableState;
@@ -26,14 +26,14 @@ const DELETED_SHARE: usize = 4;
 
 /// The new vectors of a commit.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Vectors {
+pub(super) struct DeletionVectors {
     /// The file that has all of them.
-    pub(super) file: Option<Placed>,
+    pub(super) file: Option<FilePlacement>,
     /// For each data file, its vector and the number of its rows, including deleted ones.
     of_files: BTreeMap<String, (DeletionVectorDescriptor, usize)>,
 }
 
-impl Vectors {
+impl DeletionVectors {
     /// Whether this file stays in the table.
     pub(super) fn has(&self, file: &OldFile) -> bool {
         self.of_files.contains_key(&file.name)
@@ -72,16 +72,16 @@ fn with_wide_bounds(text: &str, rows: usize) -> Option<String> {
     (*found.get("numRecords")? == rows && *found.get("tightBounds")? == false).then_some(edited)
 }
 
-impl Table {
+impl DeltaSinkTable {
     /// Writes vectors for the rows that were found in these files. Leaves out the files that should be written again.
     pub(super) fn vectors(
         &self,
         state: &DeltaTableState,
         files: &[OldFile],
-        staging: &mut Staging,
-    ) -> Result<Vectors, StorageError> {
+        staging: &mut StagingArea,
+    ) -> Result<DeletionVectors, StorageError> {
         if !self.deletion_vectors && !are_enabled(state) {
-            return Ok(Vectors::default());
+            return Ok(DeletionVectors::default());
         }
         let mut output = VectorFile::new();
         let vector = |file: &OldFile| {
@@ -95,12 +95,12 @@ impl Table {
 
         let of_files: BTreeMap<_, _> = files.iter().filter_map(vector).collect();
         if of_files.is_empty() {
-            return Ok(Vectors::default());
+            return Ok(DeletionVectors::default());
         }
 
         let (staged, file) = staging.create()?;
         write_synced(file, &output.bytes).map_err(StorageError::io("write", &self.path))?;
-        Ok(Vectors {
+        Ok(DeletionVectors {
             file: Some((staged, output.name())),
             of_files,
         })

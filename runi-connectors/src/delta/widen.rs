@@ -3,7 +3,7 @@
 //! The protocol has a feature for tables whose files have earlier types, but many programs cannot read such tables. So all files are written
 //! again.
 
-use super::Table;
+use super::DeltaSinkTable;
 use super::commit::CommitError;
 use super::error::IncompatibleTable;
 use super::old_files::{ListedFile, list};
@@ -19,21 +19,21 @@ use runi_model::contract::Contract;
 use runi_model::ir::WriteMode;
 
 /// A table with wider columns.
-pub(super) struct Widened {
-    pub(super) table: Table,
+pub(super) struct WidenedTable {
+    pub(super) table: DeltaSinkTable,
     /// The names of these columns.
     pub(super) columns: Vec<String>,
     /// The files to write again, each on its own.
     pub(super) groups: Vec<Vec<ListedFile>>,
 }
 
-impl Table {
+impl DeltaSinkTable {
     /// Finds the columns for which the contract has a wider type.
     pub(super) fn widened(
         &self,
         state: &DeltaTableState,
         contract: &Contract,
-    ) -> Result<Widened, CommitError> {
+    ) -> Result<WidenedTable, CommitError> {
         let refused = CommitError::Refused;
         let fields = columns::delta_fields(&contract_schema(contract))
             .map_err(|error| refused(error.to_string()))?;
@@ -73,7 +73,7 @@ impl Table {
             .map_err(|error| refused(error.to_string()))?;
 
         // All files are replaced, and so the columns are, too.
-        Ok(Widened {
+        Ok(WidenedTable {
             table: Self {
                 schema,
                 mode: WriteMode::OVERWRITE,

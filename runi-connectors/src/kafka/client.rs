@@ -1,17 +1,17 @@
 //! The clients of one connection: their settings, their errors, and questions about topics.
 
-use super::read::Snapshots;
-use super::registry::Registry;
+use super::read::TopicSnapshots;
+use super::registry::SchemaRegistry;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::producer::{BaseProducer, DeliveryResult, ProducerContext};
 use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
 use runi_http::RetryPolicy;
-use runi_io::source::Offsets;
+use runi_io::source::PartitionOffsets;
 use runi_io::{LATER, StorageError};
 use runi_model::diagnostics::kafka::{ACCESS_DENIED, BROKERS_UNREACHABLE, NO_TLS};
-use runi_model::ir::Brokers;
+use runi_model::ir::KafkaUrl;
 use runi_model::lock;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,10 +28,10 @@ pub(super) const RESTART: Duration = Duration::from_millis(1500);
 
 /// Collects what librdkafka reports, which it would print otherwise.
 #[derive(Debug, Default)]
-pub(super) struct Events(pub(super) Mutex<Reported>);
+pub(super) struct ClientEvents(pub(super) Mutex<ReportedErrors>);
 
 #[derive(Debug, Default)]
-pub(super) struct Reported {
+pub(super) struct ReportedErrors {
     /// Why the last connection has failed.
     pub(super) reason: Option<String>,
     /// Why the last login has failed.
@@ -43,7 +43,7 @@ pub(super) struct Reported {
     pub(super) undelivered: Option<KafkaError>,
 }
 
-impl ClientContext for Events {
+impl ClientContext for ClientEvents {
     fn log(&self, _: RDKafkaLogLevel, _: &str, message: &str) {
         tracing::debug!(message, "librdkafka");
     }
@@ -73,9 +73,9 @@ fn short(reason: &str) -> String {
     reason.split(" (after ").next().unwrap_or(reason).to_owned()
 }
 
-impl ConsumerContext for Events {}
+impl ConsumerContext for ClientEvents {}
 
-impl ProducerContext for Events {
+impl ProducerContext for ClientEvents {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
@@ -88,19 +88,19 @@ impl ProducerContext for Events {
 }
 
 /// The brokers of a connection.
-pub(super) struct Cluster {
+pub(super) struct KafkaCluster {
     connection: String,
-    pub(super) brokers: Brokers,
+    pub(super) brokers: KafkaUrl,
     /// It has the password.
     config: ClientConfig,
     /// It never fetches messages, because a question would wait behind each fetch on the same connection.
-    asker: BaseConsumer<Events>,
-    pub(super) producer: Mutex<Option<BaseProducer<Events>>>,
-    pub(super) registry: Option<Arc<Registry>>,
-    pub(super) snapshots: Snapshots,
+    asker: BaseConsumer<ClientEvents>,
+    pub(super) producer: Mutex<Option<BaseProducer<ClientEvents>>>,
+    pub(super) registry: Option<Arc<SchemaRegistry>>,
+    pub(super) snapshots: TopicSnapshots,
 }
 
-impl fmt::Debug for Cluster {
+impl fmt::Debug for KafkaCluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cluster")
             .field("connection", &self.connection)
@@ -108,12 +108,12 @@ impl fmt::Debug for Cluster {
     }
 }
 
-impl Cluster {
+impl KafkaCluster {
     pub(super) fn new(
         connection: &str,
-        brokers: &Brokers,
+        brokers: &KafkaUrl,
         password: Option<&[u8]>,
-        registry: Option<Arc<Registry>>,
+        registry: Option<Arc<SchemaRegistry>>,
     ) -> Result<Self, StorageError> {
         if (brokers.tls || brokers.sasl != "plain") && !cfg!(feature = "kafka-tls") {
             let message = format!(
@@ -169,12 +169,12 @@ impl Cluster {
             asker,
             producer: Mutex::default(),
             registry,
-            snapshots: Snapshots::default(),
+            snapshots: TopicSnapshots::default(),
         })
     }
 
     /// Another client, with these further settings.
-    pub(super) fn client<T: FromClientConfigAndContext<Events>>(
+    pub(super) fn client<T: FromClientConfigAndContext<ClientEvents>>(
         &self,
         settings: &[(&str, &str)],
     ) -> Result<T, StorageError> {
@@ -182,8 +182,12 @@ impl Cluster {
     }
 
     /// The error for a request that has failed, with what its client has reported meanwhile.
-    pub(super) fn failure(&self, error: Option<&KafkaError>, events: &Events) -> StorageError {
-        let Reported { reason, denial, .. } = std::mem::take(&mut *lock(&events.0));
+    pub(super) fn failure(
+        &self,
+        error: Option<&KafkaError>,
+        events: &ClientEvents,
+    ) -> StorageError {
+        let ReportedErrors { reason, denial, .. } = std::mem::take(&mut *lock(&events.0));
         let code = error.and_then(KafkaError::rdkafka_error_code);
         let lacks_right = code.filter(|code| {
             matches!(
@@ -217,7 +221,7 @@ impl Cluster {
             let mut reported = lock(&events.0);
             let error = match answer {
                 Ok(answer) => {
-                    *reported = Reported::default();
+                    *reported = ReportedErrors::default();
                     return Ok(answer);
                 }
                 Err(error) => last.insert(error),
@@ -281,7 +285,7 @@ impl Cluster {
         &self,
         topic: &str,
         ends: &BTreeMap<i32, u64>,
-    ) -> Result<Offsets, StorageError> {
+    ) -> Result<PartitionOffsets, StorageError> {
         let starts = self.bounds(
             topic,
             &ends.keys().copied().collect::<Vec<_>>(),
@@ -329,7 +333,7 @@ impl Cluster {
     }
 }
 
-fn client<T: FromClientConfigAndContext<Events>>(
+fn client<T: FromClientConfigAndContext<ClientEvents>>(
     config: &ClientConfig,
     settings: &[(&str, &str)],
 ) -> Result<T, StorageError> {
@@ -338,7 +342,7 @@ fn client<T: FromClientConfigAndContext<Events>>(
         config.set(*name, *value);
     }
     config
-        .create_with_context(Events::default())
+        .create_with_context(ClientEvents::default())
         .map_err(|error| {
             // The error for a setting has its value, which may be the password.
             let why = if let KafkaError::ClientConfig(_, _, name, _) = &error {

@@ -1,13 +1,13 @@
 //! Describes the messages of topics, for commands that make contracts.
 
-use super::decode::{BUILT_IN, Messages, Writer};
+use super::decode::{BUILT_IN, FetchedMessages, WriterSchema};
 use super::read::TopicLog;
-use super::registry::Registered;
-use super::{Described, Kafka};
+use super::registry::RegisteredSchema;
+use super::{KafkaConnector, TopicDescription};
 use runi_io::StorageError;
-use runi_model::ir::{Location, MessageFormat, Topic};
+use runi_model::ir::{DataLocation, MessageFormat, TopicOptions};
 
-impl Kafka {
+impl KafkaConnector {
     /// The names of the topics of a connection, except for those that start with `_`.
     ///
     /// # Errors
@@ -24,11 +24,11 @@ impl Kafka {
         &self,
         connection: &str,
         topic: &str,
-    ) -> Result<Option<Location>, StorageError> {
+    ) -> Result<Option<DataLocation>, StorageError> {
         let format = self
             .latest(connection, topic)?
             .map_or(MessageFormat::Json, |schema| schema.format);
-        Ok(Topic {
+        Ok(TopicOptions {
             connection: connection.to_owned(),
             format,
             key: None,
@@ -39,19 +39,19 @@ impl Kafka {
     /// The newest schema of a topic. If it has none for Avro or Protobuf, its oldest `rows` JSON objects.
     ///
     /// # Errors
-    /// As [`Kafka::topics`] and [`Kafka::location`], and when the topic does not exist.
+    /// As [`KafkaConnector::topics`] and [`KafkaConnector::location`], and when the topic does not exist.
     pub fn describe(
         &self,
         connection: &str,
         topic: &str,
         rows: usize,
-    ) -> Result<Described, StorageError> {
+    ) -> Result<TopicDescription, StorageError> {
         match self.latest(connection, topic)? {
-            Some(Registered {
+            Some(RegisteredSchema {
                 format: MessageFormat::Avro,
                 text,
                 references,
-            }) => Ok(Described::Avro(
+            }) => Ok(TopicDescription::Avro(
                 references
                     .into_iter()
                     .map(|(_, text)| text)
@@ -59,18 +59,18 @@ impl Kafka {
                     .collect(),
             )),
             Some(
-                schema @ Registered {
+                schema @ RegisteredSchema {
                     format: MessageFormat::Protobuf,
                     ..
                 },
             ) => {
-                let message = Writer::new(&schema)
+                let message = WriterSchema::new(&schema)
                     .first_message()
                     .map(|message| message.full_name().to_owned());
                 let built_in = BUILT_IN
                     .iter()
                     .map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
-                Ok(Described::Protobuf {
+                Ok(TopicDescription::Protobuf {
                     text: schema.text,
                     message,
                     imports: built_in.chain(schema.references).collect(),
@@ -79,7 +79,7 @@ impl Kafka {
             _ => {
                 let (mut lines, mut left) = (Vec::new(), rows);
                 TopicLog::new(self.cluster(connection)?, topic, topic).sample(
-                    |messages: &Messages| {
+                    |messages: &FetchedMessages| {
                         for object in messages.json_objects().take(left) {
                             // A line end can only be space between the parts of a valid object.
                             lines.extend(object.iter().map(|byte| {
@@ -95,12 +95,16 @@ impl Kafka {
                         left > 0
                     },
                 )?;
-                Ok(Described::Json(lines))
+                Ok(TopicDescription::Json(lines))
             }
         }
     }
 
-    fn latest(&self, connection: &str, topic: &str) -> Result<Option<Registered>, StorageError> {
+    fn latest(
+        &self,
+        connection: &str,
+        topic: &str,
+    ) -> Result<Option<RegisteredSchema>, StorageError> {
         self.cluster(connection)?
             .registry
             .as_ref()

@@ -2,15 +2,15 @@
 
 mod types;
 
-pub use types::{Described, KafkaLogin};
+pub use types::{KafkaLogin, TopicDescription};
 
 use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee};
 use runi_io::secret::SecretOrigins;
-use runi_io::sink::{Ending, Sink, SinkSpec, TransactionalSink};
-use runi_io::source::{Log, LogSource, OpenSource, ReadOptions, Source, SourceSpec};
+use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
+use runi_io::source::{LogConnection, LogSource, OpenSource, ReadOptions, Source, SourceSpec};
 use runi_model::error::MissingFeature;
-use runi_model::ir::{KAFKA, Location};
+use runi_model::ir::{DataLocation, KAFKA};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,9 +20,9 @@ const MISSING: MissingFeature = MissingFeature::new("kafka", "Kafka topics");
 
 /// A connector whose operations all fail with the name of the missing feature.
 #[derive(Debug)]
-pub struct Kafka;
+pub struct KafkaConnector;
 
-impl Kafka {
+impl KafkaConnector {
     #[must_use]
     pub fn new(_: BTreeMap<String, KafkaLogin>, _: SecretOrigins, _: PathBuf) -> Self {
         Self
@@ -36,19 +36,19 @@ impl Kafka {
 
     /// # Errors
     /// Always.
-    pub fn location(&self, _: &str, _: &str) -> Result<Option<Location>, StorageError> {
+    pub fn location(&self, _: &str, _: &str) -> Result<Option<DataLocation>, StorageError> {
         Err(MISSING.into())
     }
 
     /// # Errors
     /// Always.
-    pub fn describe(&self, _: &str, _: &str, _: usize) -> Result<Described, StorageError> {
+    pub fn describe(&self, _: &str, _: &str, _: usize) -> Result<TopicDescription, StorageError> {
         Err(MISSING.into())
     }
 }
 
-impl From<Kafka> for Connector {
-    fn from(inner: Kafka) -> Self {
+impl From<KafkaConnector> for Connector {
+    fn from(inner: KafkaConnector) -> Self {
         let inner = Arc::new(inner);
         Self::new(KAFKA, |location| location.scheme() == Some(KAFKA))
             .with_source(inner.clone())
@@ -57,27 +57,27 @@ impl From<Kafka> for Connector {
     }
 }
 
-impl Source for Kafka {
+impl Source for KafkaConnector {
     fn read(&self, _: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, StorageError> {
         Err(MISSING.into())
     }
 }
 
-impl LogSource for Kafka {
-    fn open_log(&self, _: &SourceSpec<'_>) -> Result<Arc<dyn Log>, StorageError> {
+impl LogSource for KafkaConnector {
+    fn open_log(&self, _: &SourceSpec<'_>) -> Result<Arc<dyn LogConnection>, StorageError> {
         Err(MISSING.into())
     }
 }
 
-impl TransactionalSink for Kafka {
+impl TransactionalSink for KafkaConnector {
     type Prepared = Value;
 
-    fn begin(&self, _: &SinkSpec<'_>) -> Result<Box<dyn Sink<Value>>, StorageError> {
+    fn begin(&self, _: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<Value>>, StorageError> {
         Err(MISSING.into())
     }
 
     /// A commit that another build has prepared stays in the journal.
-    fn commit(&self, prepared: Vec<Value>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<Value>) -> Vec<Result<CommitOutcome, StorageError>> {
         prepared.iter().map(|_| Err(MISSING.into())).collect()
     }
 }

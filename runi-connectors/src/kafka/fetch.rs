@@ -1,14 +1,14 @@
 //! A consumer that fetches ahead in all partitions, and hands out the messages of one range at a time.
 
-use super::client::{Cluster, Events, RESTART, Reported};
-use super::decode::Messages;
+use super::client::{ClientEvents, KafkaCluster, RESTART, ReportedErrors};
+use super::decode::FetchedMessages;
 use rdkafka::consumer::base_consumer::PartitionQueue;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::message::OwnedMessage;
 use rdkafka::{Message, Offset, TopicPartitionList};
 use runi_io::StorageError;
-use runi_io::source::Offsets;
+use runi_io::source::PartitionOffsets;
 use runi_model::diagnostics::kafka::OFFSETS_GONE;
 use runi_model::lock;
 use std::collections::BTreeMap;
@@ -32,18 +32,18 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 /// How long a message that exists may take to arrive.
-const PATIENCE: Duration = Duration::from_secs(30);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct Fetcher {
+pub(super) struct MessageFetcher {
     /// They come first, because their queues must be dropped before the consumer.
-    cursors: BTreeMap<i32, Cursor>,
-    consumer: Arc<BaseConsumer<Events>>,
-    cluster: Arc<Cluster>,
+    cursors: BTreeMap<i32, PartitionCursor>,
+    consumer: Arc<BaseConsumer<ClientEvents>>,
+    cluster: Arc<KafkaCluster>,
     topic: String,
 }
 
-struct Cursor {
-    queue: PartitionQueue<Events>,
+struct PartitionCursor {
+    queue: PartitionQueue<ClientEvents>,
     /// All messages before this offset were handed out.
     next: u64,
     /// The queue has no more messages before this offset.
@@ -52,12 +52,12 @@ struct Cursor {
     early: Option<OwnedMessage>,
 }
 
-impl Fetcher {
+impl MessageFetcher {
     /// Uses `earlier` again if it has stopped where the ranges start, so that the messages which it has fetched ahead are not lost.
     pub(super) fn at(
-        cluster: &Arc<Cluster>,
+        cluster: &Arc<KafkaCluster>,
         topic: &str,
-        offsets: &Offsets,
+        offsets: &PartitionOffsets,
         earlier: Option<Self>,
     ) -> Result<Self, StorageError> {
         let mut starts = BTreeMap::new();
@@ -73,7 +73,7 @@ impl Fetcher {
             }) {
                 // The brokers may have been away since the last read, and be back now.
                 while earlier.consumer.poll(Duration::ZERO).is_some() {}
-                *lock(&earlier.consumer.context().0) = Reported::default();
+                *lock(&earlier.consumer.context().0) = ReportedErrors::default();
                 return Ok(earlier);
             }
         }
@@ -83,7 +83,7 @@ impl Fetcher {
                 .iter()
                 .map(|(partition, range)| (*partition, range.start)),
         );
-        let consumer: Arc<BaseConsumer<Events>> = Arc::new(cluster.client(SETTINGS)?);
+        let consumer: Arc<BaseConsumer<ClientEvents>> = Arc::new(cluster.client(SETTINGS)?);
         let failed = |error: KafkaError| cluster.failure(Some(&error), consumer.context());
 
         let (mut cursors, mut assignment) = (BTreeMap::new(), TopicPartitionList::new());
@@ -95,7 +95,7 @@ impl Fetcher {
             })?;
             cursors.insert(
                 partition,
-                Cursor {
+                PartitionCursor {
                     queue,
                     next: start,
                     drained: start,
@@ -120,7 +120,11 @@ impl Fetcher {
     ///
     /// A range need not have a message at its end, because compaction has removed it, or because the offset belongs to a transaction. Then a
     /// later message or the end of the partition proves that the range is complete.
-    pub(super) fn fill(&mut self, messages: &mut Messages, end: u64) -> Result<u64, StorageError> {
+    pub(super) fn fill(
+        &mut self,
+        messages: &mut FetchedMessages,
+        end: u64,
+    ) -> Result<u64, StorageError> {
         let Self {
             cursors,
             consumer,
@@ -179,7 +183,7 @@ impl Fetcher {
                     while consumer.poll(Duration::ZERO).is_some() {}
                     let waited = waits_since.get_or_insert_with(Instant::now).elapsed();
                     let reported = lock(&events.0);
-                    let is_hopeless = waited > PATIENCE
+                    let is_hopeless = waited > FETCH_TIMEOUT
                         || reported.denial.is_some()
                         || reported.all_are_down && waited > 2 * RESTART;
                     drop(reported);

@@ -14,18 +14,18 @@ mod registry;
 mod types;
 mod write;
 
-pub use types::{Described, KafkaLogin};
+pub use types::{KafkaLogin, TopicDescription};
 
-use client::Cluster;
-use produce::Plan;
+use client::KafkaCluster;
+use produce::ProducePlan;
 use read::TopicLog;
-use registry::Registry;
+use registry::SchemaRegistry;
 use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee};
 use runi_io::secret::SecretOrigins;
-use runi_io::sink::{Ending, Sink, SinkSpec, TransactionalSink};
-use runi_io::source::{Log, LogSource, OpenSource, ReadOptions, Source, SourceSpec};
-use runi_model::ir::{Format, KAFKA, Location, Topic};
+use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
+use runi_io::source::{LogConnection, LogSource, OpenSource, ReadOptions, Source, SourceSpec};
+use runi_model::ir::{DataLocation, KAFKA, StorageFormat, TopicOptions};
 use runi_model::lock;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -33,15 +33,15 @@ use std::sync::{Arc, Mutex};
 
 /// The brokers of an environment.
 #[derive(Debug)]
-pub struct Kafka {
+pub struct KafkaConnector {
     logins: BTreeMap<String, KafkaLogin>,
     secrets: SecretOrigins,
     root: PathBuf,
     /// They stay connected, because a stream needs them for each batch.
-    clusters: Mutex<BTreeMap<String, Arc<Cluster>>>,
+    clusters: Mutex<BTreeMap<String, Arc<KafkaCluster>>>,
 }
 
-impl Kafka {
+impl KafkaConnector {
     /// `logins` are by the name of their connection. `root` is the workspace.
     #[must_use]
     pub fn new(
@@ -57,7 +57,7 @@ impl Kafka {
         }
     }
 
-    fn cluster(&self, connection: &str) -> Result<Arc<Cluster>, StorageError> {
+    fn cluster(&self, connection: &str) -> Result<Arc<KafkaCluster>, StorageError> {
         let login = self
             .logins
             .get(connection)
@@ -77,13 +77,13 @@ impl Kafka {
         };
         let registry_password = secret(&login.registry_password)?;
         let registry = login.registry.as_ref().map(|url| {
-            Arc::new(Registry::new(
+            Arc::new(SchemaRegistry::new(
                 url,
                 registry_password.as_deref().map(Vec::as_slice),
             ))
         });
 
-        let new = Arc::new(Cluster::new(
+        let new = Arc::new(KafkaCluster::new(
             connection,
             &login.brokers,
             secret(&login.password)?.as_deref().map(Vec::as_slice),
@@ -98,7 +98,7 @@ impl Kafka {
         &self,
         connection: &str,
         address: &'a str,
-    ) -> Result<(Arc<Cluster>, &'a str), StorageError> {
+    ) -> Result<(Arc<KafkaCluster>, &'a str), StorageError> {
         let name = address.rsplit('/').next().unwrap_or_default();
         // After a kill, another environment may publish, in which the name means other brokers.
         match self
@@ -119,17 +119,17 @@ impl Kafka {
     }
 }
 
-fn topic(location: &Location) -> Result<&Topic, StorageError> {
+fn topic(location: &DataLocation) -> Result<&TopicOptions, StorageError> {
     match &location.format {
-        Format::Kafka(topic) => Ok(topic),
+        StorageFormat::Kafka(topic) => Ok(topic),
         _ => Err(StorageError::NoConnector {
             path: location.path.clone(),
         }),
     }
 }
 
-impl From<Kafka> for Connector {
-    fn from(inner: Kafka) -> Self {
+impl From<KafkaConnector> for Connector {
+    fn from(inner: KafkaConnector) -> Self {
         let inner = Arc::new(inner);
         Self::new(KAFKA, |location| location.scheme() == Some(KAFKA))
             .with_source(inner.clone())
@@ -138,7 +138,7 @@ impl From<Kafka> for Connector {
     }
 }
 
-impl Source for Kafka {
+impl Source for KafkaConnector {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
@@ -148,20 +148,20 @@ impl Source for Kafka {
     }
 }
 
-impl LogSource for Kafka {
-    fn open_log(&self, spec: &SourceSpec<'_>) -> Result<Arc<dyn Log>, StorageError> {
+impl LogSource for KafkaConnector {
+    fn open_log(&self, spec: &SourceSpec<'_>) -> Result<Arc<dyn LogConnection>, StorageError> {
         Ok(Arc::new(self.open(spec)?))
     }
 }
 
-impl TransactionalSink for Kafka {
-    type Prepared = Plan;
+impl TransactionalSink for KafkaConnector {
+    type Prepared = ProducePlan;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<Plan>>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<ProducePlan>>, StorageError> {
         write::open(spec, self)
     }
 
-    fn commit(&self, prepared: Vec<Plan>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<ProducePlan>) -> Vec<Result<CommitOutcome, StorageError>> {
         prepared
             .into_iter()
             .map(|plan| produce::publish(plan, self))

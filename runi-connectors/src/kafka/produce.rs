@@ -1,14 +1,14 @@
 //! Produces staged messages, at least once: if this is interrupted, the next run produces all of them again.
 
-use super::Kafka;
-use super::client::{Events, Reported};
+use super::KafkaConnector;
+use super::client::{ClientEvents, ReportedErrors};
 use super::encode::read_part;
 use crate::common::staged;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use runi_io::StorageError;
-use runi_io::sink::Ending;
+use runi_io::sink::CommitOutcome;
 use runi_model::lock;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 
 /// All that a publish needs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Plan {
+pub struct ProducePlan {
     pub(super) connection: String,
     pub(super) address: String,
     /// The staged messages, relative to the workspace.
@@ -44,9 +44,12 @@ pub struct Plan {
     pub(super) batch: String,
 }
 
-pub(super) fn publish(plan: Plan, kafka: &Kafka) -> Result<Ending, StorageError> {
+pub(super) fn publish(
+    plan: ProducePlan,
+    kafka: &KafkaConnector,
+) -> Result<CommitOutcome, StorageError> {
     if plan.messages == 0 {
-        return Ok(Ending::Published);
+        return Ok(CommitOutcome::Published);
     }
     let unreadable = || StorageError::io("read", &plan.file);
     let path = runi_state::path_without_links(&kafka.root, &plan.file).map_err(unreadable())?;
@@ -54,7 +57,7 @@ pub(super) fn publish(plan: Plan, kafka: &Kafka) -> Result<Ending, StorageError>
     // A journal stays while any of its outputs fails, and each run carries it out again.
     let receipt = path.with_extension("produced");
     if receipt.exists() {
-        return Ok(Ending::Published);
+        return Ok(CommitOutcome::Published);
     }
 
     let is_staged = plan.file.starts_with(".runi/");
@@ -64,7 +67,7 @@ pub(super) fn publish(plan: Plan, kafka: &Kafka) -> Result<Ending, StorageError>
         None
     };
     let Some(file) = file else {
-        return Ok(Ending::refused(
+        return Ok(CommitOutcome::refused(
             "was not written: its staged messages are gone, or were changed",
         ));
     };
@@ -72,7 +75,9 @@ pub(super) fn publish(plan: Plan, kafka: &Kafka) -> Result<Ending, StorageError>
     let (cluster, topic) = kafka.find(&plan.connection, &plan.address)?;
     // This notices dead brokers much sooner than the producer.
     if cluster.partitions(topic)?.is_none() {
-        return Ok(Ending::refused("was not written: the topic was deleted"));
+        return Ok(CommitOutcome::refused(
+            "was not written: the topic was deleted",
+        ));
     }
 
     let mut idle = lock(&cluster.producer);
@@ -85,7 +90,7 @@ pub(super) fn publish(plan: Plan, kafka: &Kafka) -> Result<Ending, StorageError>
         if let Err(error) = File::create_new(&receipt) {
             tracing::warn!(%error, "cannot note that messages were produced");
         }
-        return Ok(Ending::Published);
+        return Ok(CommitOutcome::Published);
     };
 
     match error.rdkafka_error_code() {
@@ -94,7 +99,7 @@ pub(super) fn publish(plan: Plan, kafka: &Kafka) -> Result<Ending, StorageError>
             | Code::MessageBatchTooLarge
             | Code::InvalidRecord
             | Code::PolicyViolation),
-        ) => Ok(Ending::refused(format!(
+        ) => Ok(CommitOutcome::refused(format!(
             "may have got only some of its messages, because the brokers refuse one: {code}"
         ))),
         _ => Err(cluster.failure(Some(&error), producer.context())),
@@ -103,12 +108,12 @@ pub(super) fn publish(plan: Plan, kafka: &Kafka) -> Result<Ending, StorageError>
 
 /// Waits until the brokers have confirmed all messages. Returns the first error of Kafka.
 fn produce(
-    producer: &BaseProducer<Events>,
+    producer: &BaseProducer<ClientEvents>,
     topic: &str,
-    plan: &Plan,
+    plan: &ProducePlan,
     mut file: impl io::Read,
 ) -> io::Result<Option<KafkaError>> {
-    *lock(&producer.context().0) = Reported::default();
+    *lock(&producer.context().0) = ReportedErrors::default();
     let poll = |timeout: Duration| {
         producer.poll(timeout);
         lock(&producer.context().0).undelivered.take()

@@ -1,11 +1,12 @@
 //! Reads ranges of offsets, one partition after the other. So the same ranges always result in the same pieces.
 
-use super::client::Cluster;
-use super::decode::{Decoder, Messages};
-use super::fetch::Fetcher;
+use super::client::KafkaCluster;
+use super::decode::{FetchedMessages, MessageDecoder};
+use super::fetch::MessageFetcher;
 use runi_io::StorageError;
 use runi_io::source::{
-    Drift, InputFile, Log, Offsets, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec,
+    InputFile, LogConnection, OpenSource, PartitionOffsets, ReadOptions, SchemaDrift, SourcePiece,
+    SourceReader, SourceSpec,
 };
 use runi_model::lock;
 use std::collections::BTreeMap;
@@ -22,23 +23,23 @@ const PAUSE: Duration = Duration::from_millis(20);
 const GUESSED_BYTES: u64 = 128;
 
 /// What the open readers of each topic read.
-pub(super) type Snapshots = Mutex<BTreeMap<String, Weak<Snapshot>>>;
+pub(super) type TopicSnapshots = Mutex<BTreeMap<String, Weak<TopicSnapshot>>>;
 
 /// A run may read a source twice, and must get the same messages.
-pub(super) struct Snapshot {
-    offsets: Offsets,
-    /// The [`Messages::outline`] of each piece.
+pub(super) struct TopicSnapshot {
+    offsets: PartitionOffsets,
+    /// The [`FetchedMessages::outline`] of each piece.
     pieces: Mutex<Vec<u64>>,
 }
 
 #[derive(Clone)]
 pub(super) struct TopicLog {
-    cluster: Arc<Cluster>,
+    cluster: Arc<KafkaCluster>,
     topic: String,
     source: String,
     /// It goes on fetching while no reader has it.
-    idle: Arc<Mutex<Option<Fetcher>>>,
-    last: Arc<Mutex<Weak<Snapshot>>>,
+    idle: Arc<Mutex<Option<MessageFetcher>>>,
+    last: Arc<Mutex<Weak<TopicSnapshot>>>,
 }
 
 impl fmt::Debug for TopicLog {
@@ -50,7 +51,7 @@ impl fmt::Debug for TopicLog {
 }
 
 impl TopicLog {
-    pub(super) fn new(cluster: Arc<Cluster>, topic: &str, source: &str) -> Self {
+    pub(super) fn new(cluster: Arc<KafkaCluster>, topic: &str, source: &str) -> Self {
         Self {
             cluster,
             topic: topic.to_owned(),
@@ -78,13 +79,17 @@ impl TopicLog {
             .and_then(Weak::upgrade);
         let snapshot = match open {
             Some(open) => open,
-            None => Arc::new(Snapshot {
-                offsets: self.offsets(&Offsets::new(), Duration::ZERO)?,
+            None => Arc::new(TopicSnapshot {
+                offsets: self.offsets(&PartitionOffsets::new(), Duration::ZERO)?,
                 pieces: Mutex::default(),
             }),
         };
         lock(&self.cluster.snapshots).insert(self.topic.clone(), Arc::downgrade(&snapshot));
-        let mut pass = Pass::new(self, snapshot, Messages::like(spec.contract, options));
+        let mut pass = SnapshotPass::new(
+            self,
+            snapshot,
+            FetchedMessages::like(spec.contract, options),
+        );
         pass.first = pass.next()?;
         self.open(spec, pass, options)
     }
@@ -92,16 +97,16 @@ impl TopicLog {
     /// Calls `each` with the oldest messages, until it returns false.
     pub(super) fn sample(
         &self,
-        mut each: impl FnMut(&Messages) -> bool,
+        mut each: impl FnMut(&FetchedMessages) -> bool,
     ) -> Result<(), StorageError> {
-        let snapshot = Snapshot {
-            offsets: self.offsets(&Offsets::new(), Duration::ZERO)?,
+        let snapshot = TopicSnapshot {
+            offsets: self.offsets(&PartitionOffsets::new(), Duration::ZERO)?,
             pieces: Mutex::default(),
         };
-        let mut pass = Pass::new(
+        let mut pass = SnapshotPass::new(
             self,
             Arc::new(snapshot),
-            Messages::like(None, &ReadOptions::default()),
+            FetchedMessages::like(None, &ReadOptions::default()),
         );
         while pass.next()?.is_some_and(|messages| each(&messages)) {}
         Ok(())
@@ -110,10 +115,10 @@ impl TopicLog {
     fn open(
         &self,
         spec: &SourceSpec<'_>,
-        pass: Pass,
+        pass: SnapshotPass,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
-        let (decoder, drift) = Decoder::new(
+        let (decoder, drift) = MessageDecoder::new(
             spec,
             super::topic(spec.location)?,
             self.cluster.registry.clone(),
@@ -121,7 +126,7 @@ impl TopicLog {
             options,
         )?;
         let (schema, total) = (decoder.schema(), size(&pass.snapshot.offsets));
-        let reader = Reader {
+        let reader = TopicReader {
             decoder: Arc::new(decoder),
             pass: Mutex::new((pass, 0)),
             done: AtomicU64::new(0),
@@ -137,8 +142,12 @@ impl TopicLog {
     }
 }
 
-impl Log for TopicLog {
-    fn offsets(&self, known: &Offsets, wait: Duration) -> Result<Offsets, StorageError> {
+impl LogConnection for TopicLog {
+    fn offsets(
+        &self,
+        known: &PartitionOffsets,
+        wait: Duration,
+    ) -> Result<PartitionOffsets, StorageError> {
         let start = Instant::now();
         let missing = || StorageError::NoInput {
             source_name: self.source.clone(),
@@ -162,13 +171,13 @@ impl Log for TopicLog {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
-        offsets: &Offsets,
+        offsets: &PartitionOffsets,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
         let mut last = lock(&self.last);
         let same = last.upgrade().filter(|open| open.offsets == *offsets);
         let snapshot = same.unwrap_or_else(|| {
-            Arc::new(Snapshot {
+            Arc::new(TopicSnapshot {
                 offsets: offsets.clone(),
                 pieces: Mutex::default(),
             })
@@ -176,13 +185,17 @@ impl Log for TopicLog {
         *last = Arc::downgrade(&snapshot);
         self.open(
             spec,
-            Pass::new(self, snapshot, Messages::like(spec.contract, options)),
+            SnapshotPass::new(
+                self,
+                snapshot,
+                FetchedMessages::like(spec.contract, options),
+            ),
             options,
         )
     }
 }
 
-fn size(offsets: &Offsets) -> u64 {
+fn size(offsets: &PartitionOffsets) -> u64 {
     offsets.values().fold(0, |sum: u64, range| {
         sum.saturating_add(
             range
@@ -194,24 +207,24 @@ fn size(offsets: &Offsets) -> u64 {
 }
 
 /// One pass over the ranges of a snapshot.
-struct Pass {
+struct SnapshotPass {
     log: TopicLog,
-    snapshot: Arc<Snapshot>,
-    left: Offsets,
+    snapshot: Arc<TopicSnapshot>,
+    left: PartitionOffsets,
     /// Only from the first message to the last one. An error drops it, so that the next read starts anew.
-    fetcher: Option<Fetcher>,
+    fetcher: Option<MessageFetcher>,
     /// Each piece starts as a copy of this.
-    empty: Messages,
+    empty: FetchedMessages,
     /// A piece that was fetched as a sample.
-    first: Option<Messages>,
+    first: Option<FetchedMessages>,
     pieces: usize,
     hasher: blake3::Hasher,
     bytes: u64,
     records: u64,
 }
 
-impl Pass {
-    fn new(log: &TopicLog, snapshot: Arc<Snapshot>, empty: Messages) -> Self {
+impl SnapshotPass {
+    fn new(log: &TopicLog, snapshot: Arc<TopicSnapshot>, empty: FetchedMessages) -> Self {
         let (log, left, hasher) = (log.clone(), snapshot.offsets.clone(), blake3::Hasher::new());
         Self {
             log,
@@ -227,12 +240,12 @@ impl Pass {
         }
     }
 
-    fn next(&mut self) -> Result<Option<Messages>, StorageError> {
+    fn next(&mut self) -> Result<Option<FetchedMessages>, StorageError> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
         }
         let next = self.fetch()?;
-        let outline = next.as_ref().map_or(0, Messages::outline);
+        let outline = next.as_ref().map_or(0, FetchedMessages::outline);
 
         let mut known = lock(&self.snapshot.pieces);
         match known.get(self.pieces) {
@@ -258,7 +271,7 @@ impl Pass {
         Ok(next)
     }
 
-    fn fetch(&mut self) -> Result<Option<Messages>, StorageError> {
+    fn fetch(&mut self) -> Result<Option<FetchedMessages>, StorageError> {
         let TopicLog {
             cluster,
             topic,
@@ -273,7 +286,7 @@ impl Pass {
         {
             let mut fetcher = match self.fetcher.take() {
                 Some(fetcher) => fetcher,
-                None => Fetcher::at(cluster, topic, &self.left, lock(idle).take())?,
+                None => MessageFetcher::at(cluster, topic, &self.left, lock(idle).take())?,
             };
 
             let mut messages = self.empty.clone();
@@ -294,16 +307,16 @@ impl Pass {
     }
 }
 
-struct Reader {
-    decoder: Arc<Decoder>,
+struct TopicReader {
+    decoder: Arc<MessageDecoder>,
     /// With the position of the next piece.
-    pass: Mutex<(Pass, u64)>,
+    pass: Mutex<(SnapshotPass, u64)>,
     done: AtomicU64,
     total: u64,
 }
 
-impl SourceReader for Reader {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+impl SourceReader for TopicReader {
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         let (pass, seq) = &mut *lock(&self.pass);
         let Some(messages) = pass.next()? else {
             return Ok(None);
@@ -329,7 +342,7 @@ impl SourceReader for Reader {
         Ok(())
     }
 
-    fn late_drift(&self) -> Vec<Drift> {
+    fn late_drift(&self) -> Vec<SchemaDrift> {
         self.decoder.late_drift()
     }
 

@@ -1,6 +1,6 @@
 //! A client for schema registries with the interface of Confluent.
 
-use super::decode::Writer;
+use super::decode::WriterSchema;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use runi_http::ClientBuilder;
@@ -27,18 +27,18 @@ const NOT_FOUND: [u32; 3] = [40401, 40402, 40403];
 /// The codes for a schema that is incompatible or invalid.
 const REJECTED: [u32; 3] = [409, 40901, 42201];
 
-pub(crate) struct Registry {
+pub(crate) struct SchemaRegistry {
     /// Without the user.
     url: String,
     authorization: Option<Zeroizing<String>>,
     agent: ureq::Agent,
     /// The schema of an ID never changes.
-    writers: Mutex<HashMap<u32, Arc<Writer>>>,
+    writers: Mutex<HashMap<u32, Arc<WriterSchema>>>,
     /// The IDs of the schemas that this process has registered, by subject and text.
     registered: Mutex<HashMap<(String, String), u32>>,
 }
 
-impl fmt::Debug for Registry {
+impl fmt::Debug for SchemaRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Registry")
             .field("url", &self.url)
@@ -48,7 +48,7 @@ impl fmt::Debug for Registry {
 
 /// A schema with all that it refers to.
 #[derive(Debug)]
-pub(crate) struct Registered {
+pub(crate) struct RegisteredSchema {
     pub(crate) format: MessageFormat,
     pub(crate) text: String,
     /// The name and the text of each. A schema comes after those that it needs.
@@ -56,28 +56,28 @@ pub(crate) struct Registered {
 }
 
 #[derive(Deserialize)]
-struct Stored {
+struct SchemaResponse {
     schema: String,
     #[serde(rename = "schemaType")]
     kind: Option<String>,
-    references: Option<Vec<Reference>>,
+    references: Option<Vec<SubjectReference>>,
 }
 
 #[derive(Deserialize)]
-struct Reference {
+struct SubjectReference {
     name: String,
     subject: String,
     version: i64,
 }
 
 #[derive(Deserialize)]
-struct Refusal {
+struct RegistryErrorBody {
     error_code: u32,
     #[serde(default)]
     message: String,
 }
 
-impl Registry {
+impl SchemaRegistry {
     pub(super) fn new(url: &str, password: Option<&[u8]>) -> Self {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
         // A user is often an email address.
@@ -100,7 +100,7 @@ impl Registry {
     }
 
     /// The schema with which a message was written. `None` if the registry does not know the ID.
-    pub(crate) fn writer(&self, id: u32) -> Result<Option<Arc<Writer>>, StorageError> {
+    pub(crate) fn writer(&self, id: u32) -> Result<Option<Arc<WriterSchema>>, StorageError> {
         if let Some(known) = lock(&self.writers).get(&id) {
             return Ok(Some(Arc::clone(known)));
         }
@@ -110,13 +110,13 @@ impl Registry {
         } else {
             None
         };
-        let writer = found.map(|schema| Arc::new(Writer::new(&schema)));
+        let writer = found.map(|schema| Arc::new(WriterSchema::new(&schema)));
         lock(&self.writers).extend(writer.clone().map(|writer| (id, writer)));
         Ok(writer)
     }
 
     /// The newest schema for the values of a topic.
-    pub(super) fn latest(&self, topic: &str) -> Result<Option<Registered>, StorageError> {
+    pub(super) fn latest(&self, topic: &str) -> Result<Option<RegisteredSchema>, StorageError> {
         self.schema(&["subjects", &subject(topic), "versions", "latest"])
     }
 
@@ -140,11 +140,12 @@ impl Registry {
         // A registry accepts a new name for a number, but readers would mix up the columns.
         if format == MessageFormat::Protobuf
             && let Some(latest) = self.latest(topic)?
-            && let Some(name) = Writer::new(&latest).moved_field(&Writer::new(&Registered {
-                format,
-                text: key.1.clone(),
-                references: Vec::new(),
-            }))
+            && let Some(name) =
+                WriterSchema::new(&latest).moved_field(&WriterSchema::new(&RegisteredSchema {
+                    format,
+                    text: key.1.clone(),
+                    references: Vec::new(),
+                }))
         {
             return Ok(Err(IncompatibleSchema::MovedField {
                 name,
@@ -160,7 +161,7 @@ impl Registry {
                 lock(&self.registered).insert(key, id);
                 Ok(Ok(id))
             }
-            Err(Refusal {
+            Err(RegistryErrorBody {
                 error_code,
                 message,
             }) if REJECTED.contains(&error_code) => Ok(Err(IncompatibleSchema::Rejected {
@@ -171,8 +172,8 @@ impl Registry {
         }
     }
 
-    fn schema(&self, path: &[&str]) -> Result<Option<Registered>, StorageError> {
-        let stored: Stored = match self.call(path, None)? {
+    fn schema(&self, path: &[&str]) -> Result<Option<RegisteredSchema>, StorageError> {
+        let stored: SchemaResponse = match self.call(path, None)? {
             Ok(stored) => stored,
             Err(refusal) if NOT_FOUND.contains(&refusal.error_code) => return Ok(None),
             Err(refusal) => return Err(self.failure(refusal.message)),
@@ -188,7 +189,7 @@ impl Registry {
             &mut HashSet::new(),
             &mut references,
         )?;
-        Ok(Some(Registered {
+        Ok(Some(RegisteredSchema {
             format,
             text: stored.schema,
             references,
@@ -197,11 +198,11 @@ impl Registry {
 
     fn follow(
         &self,
-        references: Vec<Reference>,
+        references: Vec<SubjectReference>,
         seen: &mut HashSet<String>,
         found: &mut Vec<(String, String)>,
     ) -> Result<(), StorageError> {
-        for Reference {
+        for SubjectReference {
             name,
             subject,
             version,
@@ -221,7 +222,7 @@ impl Registry {
             } else {
                 version.to_string()
             };
-            let stored: Stored = self
+            let stored: SchemaResponse = self
                 .call(&["subjects", &subject, "versions", &version], None)?
                 .map_err(|refusal| self.failure(refusal.message))?;
             self.follow(stored.references.unwrap_or_default(), seen, found)?;
@@ -235,7 +236,7 @@ impl Registry {
         &self,
         path: &[&str],
         body: Option<&str>,
-    ) -> Result<Result<T, Refusal>, StorageError> {
+    ) -> Result<Result<T, RegistryErrorBody>, StorageError> {
         let mut url = url::Url::parse(&self.url).map_err(|error| self.failure(error))?;
         url.path_segments_mut()
             .map_err(|()| self.failure("the address is invalid"))?

@@ -1,11 +1,11 @@
 //! The public types, which also exist in builds without the `kafka` feature.
 
-use runi_model::ir::Brokers;
+use runi_model::ir::KafkaUrl;
 
 /// How to log in to brokers, and to their schema registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaLogin {
-    pub brokers: Brokers,
+    pub brokers: KafkaUrl,
     /// The reference of the secret that is the password.
     pub password: Option<String>,
     /// Such as `https://user@host:8081`.
@@ -16,7 +16,7 @@ pub struct KafkaLogin {
 
 /// What the values of a topic look like.
 #[derive(Debug)]
-pub enum Described {
+pub enum TopicDescription {
     /// Some messages as JSON lines.
     Json(Vec<u8>),
     /// The newest schema, after those that it refers to.

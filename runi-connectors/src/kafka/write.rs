@@ -1,19 +1,19 @@
 //! Stages the messages of a sink in a file of the workspace.
 
 use super::encode::MessageEncoder;
-use super::produce::Plan;
-use super::{Kafka, topic};
+use super::produce::ProducePlan;
+use super::{KafkaConnector, topic};
 use crate::common::staged;
 use runi_formats::FormatWriter;
 use runi_io::StorageError;
-use runi_io::sink::{Sink, SinkSpec};
+use runi_io::sink::{SinkSpec, SinkWriter};
 use runi_model::ir::WriteMode;
 
-/// Checks that the topic exists. It needs no claim, because a sink only appends to it.
+/// Checks that the topic exists. It needs no lock, because a sink only appends to it.
 pub(super) fn open(
     spec: &SinkSpec<'_>,
-    kafka: &Kafka,
-) -> Result<Box<dyn Sink<Plan>>, StorageError> {
+    kafka: &KafkaConnector,
+) -> Result<Box<dyn SinkWriter<ProducePlan>>, StorageError> {
     let (settings, address) = (topic(spec.location)?, &spec.location.path);
     if *spec.mode != WriteMode::Append {
         return Err(StorageError::sink(
@@ -42,12 +42,12 @@ pub(super) fn open(
     })?;
 
     let (connection, batch) = (settings.connection.clone(), spec.run_id.to_owned());
-    let mut plan = Plan {
+    let mut plan = ProducePlan {
         connection,
         address: address.clone(),
         file,
         batch,
-        ..Plan::default()
+        ..ProducePlan::default()
     };
     let (sink, again, name, format) = (
         spec.name.to_owned(),

@@ -2,10 +2,10 @@
 
 use super::LocalStep;
 use super::file::FileStep;
-use crate::common::partitioned::{PartitionStore, ending_of_all, overtaken};
+use crate::common::partitioned::{PartitionStore, combined_outcome, overtaken};
 use rayon::prelude::*;
 use runi_io::path::{FileId, relocate, sync_directory};
-use runi_io::sink::Ending;
+use runi_io::sink::CommitOutcome;
 use runi_io::source::local::{display_path, walk};
 use runi_io::{StorageError, if_found, temp};
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 /// The resolved path of the directory.
 #[derive(Debug)]
-pub(crate) struct Directory(pub(crate) PathBuf);
+pub(crate) struct LocalDirectory(pub(crate) PathBuf);
 
 /// How to publish a directory.
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub(crate) struct DirectoryStep {
     pub(crate) outdated: Vec<(String, FileId)>,
 }
 
-impl Directory {
+impl LocalDirectory {
     /// Checks that `staged` can become the file `target`.
     fn check(&self, staged: &Path, target: &Path) -> Result<(), StorageError> {
         for path in target.ancestors().take_while(|path| *path != self.0) {
@@ -65,7 +65,7 @@ impl Directory {
     }
 }
 
-impl PartitionStore<LocalStep> for Directory {
+impl PartitionStore<LocalStep> for LocalDirectory {
     fn list(&self) -> Result<Vec<String>, StorageError> {
         let mut paths = Vec::new();
         walk(&self.0, false, &mut paths)?;
@@ -117,7 +117,7 @@ impl DirectoryStep {
     }
 
     /// Publishes the files that are still staged, and then removes the outdated ones that nobody has changed since.
-    pub(crate) fn publish(&self) -> Result<Ending, StorageError> {
+    pub(crate) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         // A row may have moved to another partition since, and would be in both.
         for file in &self.files {
             if file.is_overtaken()? {
@@ -132,11 +132,12 @@ impl DirectoryStep {
             file.publish()
         };
 
-        let ending = ending_of_all(self.files.iter().map(publish).collect::<Result<_, _>>()?);
+        let commit_outcome =
+            combined_outcome(self.files.iter().map(publish).collect::<Result<_, _>>()?);
         // The old rows stay until all new ones are durable.
         self.sync(self.files.iter().map(|file| file.target.as_path()))?;
-        if ending != Ending::Published {
-            return Ok(ending);
+        if commit_outcome != CommitOutcome::Published {
+            return Ok(commit_outcome);
         }
 
         let outdated: Vec<(PathBuf, FileId)> = self
@@ -154,7 +155,7 @@ impl DirectoryStep {
         }
 
         self.sync(outdated.iter().map(|(path, _)| path.as_path()))?;
-        Ok(ending)
+        Ok(commit_outcome)
     }
 
     /// The directories between a file and the directory of the sink, from the inside out.

@@ -3,7 +3,7 @@
 use super::permissions::check_replace;
 use runi_io::StorageError;
 use runi_io::path::{FileId, relocate};
-use runi_io::sink::Ending;
+use runi_io::sink::CommitOutcome;
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -56,10 +56,10 @@ impl FileStep {
 
     /// Replaces the target, unless this has already been done, or the target was changed since [`FileStep::new`]. The caller syncs the
     /// directory.
-    pub(crate) fn publish(&self) -> Result<Ending, StorageError> {
+    pub(crate) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         let now = FileId::of(&self.target)?;
         if now == Some(self.new) {
-            return Ok(Ending::Published);
+            return Ok(CommitOutcome::Published);
         }
         if FileId::of(&self.staged)?.is_none() {
             // A publish moves the staged file, and leaves its directory until the run log has the run. So if the directory is there, the
@@ -67,18 +67,18 @@ impl FileStep {
             let was_published = now != self.before
                 || self.before.is_none() && self.staged.parent().is_some_and(Path::exists);
             return Ok(if was_published {
-                Ending::Published
+                CommitOutcome::Published
             } else {
-                Ending::NotWritten(NotWritten::Deleted)
+                CommitOutcome::NotWritten(NotWritten::Deleted)
             });
         }
         if now != self.before {
-            return Ok(Ending::refused(
+            return Ok(CommitOutcome::refused(
                 "was not written: somebody else changed it while the run published",
             ));
         }
         replace(&self.staged, &self.target).map_err(StorageError::io("rename", &self.target))?;
-        Ok(Ending::Published)
+        Ok(CommitOutcome::Published)
     }
 }
 

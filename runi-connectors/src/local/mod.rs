@@ -5,17 +5,18 @@ mod file;
 #[cfg(unix)]
 pub(crate) mod permissions;
 
-use crate::common::staging::Staging;
+use crate::common::staging::StagingArea;
 use crate::common::{new_keys, partitioned};
 use arrow::array::RecordBatch;
 use directory::DirectoryStep;
 use file::FileStep;
 use runi_formats::{FormatWriter, open_files};
 use runi_io::StorageError;
-use runi_io::connector::{Connector, DeliveryGuarantee, MarkerStore, Target};
+use runi_io::connector::{Connector, DeliveryGuarantee, MarkerStore, StateTarget};
 use runi_io::path::{self, create_empty, sync_directory};
 use runi_io::sink::{
-    Batch, Ending, LocalEffect, Published, Sink, SinkSpec, Staged, StagedOutput, TransactionalSink,
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, LocalEffect, SinkSpec,
+    SinkWriter, StagedOutput, TransactionalSink,
 };
 use runi_io::source::local::list_files;
 use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
@@ -27,7 +28,7 @@ use std::sync::Arc;
 
 /// The connector for local files and partitioned directories.
 #[derive(Debug)]
-pub(crate) struct Local;
+pub(crate) struct LocalConnector;
 
 /// A prepared commit on the local disk.
 #[derive(Debug, Serialize, Deserialize)]
@@ -37,8 +38,8 @@ pub(crate) enum LocalStep {
     Directory(DirectoryStep),
 }
 
-impl From<Local> for Connector {
-    fn from(inner: Local) -> Self {
+impl From<LocalConnector> for Connector {
+    fn from(inner: LocalConnector) -> Self {
         let inner = Arc::new(inner);
         Self::new("local", |location| {
             location.scheme().is_none() && !location.format.is_table()
@@ -49,7 +50,7 @@ impl From<Local> for Connector {
     }
 }
 
-impl Source for Local {
+impl Source for LocalConnector {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
@@ -63,18 +64,18 @@ impl Source for Local {
     }
 }
 
-impl TransactionalSink for Local {
+impl TransactionalSink for LocalConnector {
     type Prepared = LocalStep;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<LocalStep>>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<LocalStep>>, StorageError> {
         let (format, path) = (&spec.location.format, &spec.location.path);
         if !spec.partition.is_empty() {
             let target = path::table_directory(spec.root, path)?;
-            let staging = Staging::of(spec, &target, &target)?;
+            let staging = StagingArea::of(spec, &target, &target)?;
             return partitioned::open(
                 spec,
                 &target,
-                Box::new(directory::Directory(target.clone())),
+                Box::new(directory::LocalDirectory(target.clone())),
                 staging,
             );
         }
@@ -87,7 +88,7 @@ impl TransactionalSink for Local {
         }
 
         let target = path::output_file(spec.root, path)?;
-        let mut staging = Staging::of(spec, &target, target.parent().unwrap_or(&target))?;
+        let mut staging = StagingArea::of(spec, &target, target.parent().unwrap_or(&target))?;
         let (staged, file) = staging.create()?;
         let writer = FormatWriter::new(spec, &target, file)?;
         Ok(Box::new(LocalFileWriter {
@@ -98,33 +99,33 @@ impl TransactionalSink for Local {
         }))
     }
 
-    fn commit(&self, prepared: Vec<LocalStep>) -> Vec<Result<Ending, StorageError>> {
-        let mut endings = Vec::new();
+    fn commit(&self, prepared: Vec<LocalStep>) -> Vec<Result<CommitOutcome, StorageError>> {
+        let mut commit_outcomes = Vec::new();
         let mut changed_directories = BTreeMap::new();
         for (index, step) in prepared.iter().enumerate() {
-            let ending = match step {
+            let commit_outcome = match step {
                 LocalStep::File(file) => file.publish(),
                 LocalStep::Directory(directory) => directory.publish(),
             };
-            if let (LocalStep::File(file), Ok(Ending::Published)) = (step, &ending) {
+            if let (LocalStep::File(file), Ok(CommitOutcome::Published)) = (step, &commit_outcome) {
                 changed_directories.insert(file.target.parent().unwrap_or(&file.target), index);
             }
-            endings.push(ending);
+            commit_outcomes.push(commit_outcome);
         }
 
         // Each directory is synced once for all of its files.
         for (directory, index) in changed_directories {
-            match (sync_directory(directory), endings.get_mut(index)) {
+            match (sync_directory(directory), commit_outcomes.get_mut(index)) {
                 // The directory was deleted after the commit.
                 (Err(error), _) if error.kind() == io::ErrorKind::NotFound => {}
-                (Err(error), Some(ending)) => {
-                    *ending = Err(StorageError::io("write", directory)(error))
+                (Err(error), Some(commit_outcome)) => {
+                    *commit_outcome = Err(StorageError::io("write", directory)(error))
                 }
                 _ => {}
             }
         }
 
-        endings
+        commit_outcomes
     }
 
     fn relocate(
@@ -165,9 +166,9 @@ impl TransactionalSink for Local {
     }
 }
 
-impl MarkerStore for Local {
-    fn markers(&self, target: &Target<'_>) -> Result<Vec<String>, StorageError> {
-        let directory = target.root.join(target.notes());
+impl MarkerStore for LocalConnector {
+    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
+        let directory = target.root.join(target.marker_directory());
         let name = |entry: io::Result<std::fs::DirEntry>| {
             Ok(entry?.file_name().to_string_lossy().into_owned())
         };
@@ -181,12 +182,12 @@ impl MarkerStore for Local {
             {
                 Ok(Vec::new())
             }
-            notes => notes.map_err(StorageError::io("read", directory)),
+            markers => markers.map_err(StorageError::io("read", directory)),
         }
     }
 
-    fn add_marker(&self, target: &Target<'_>, marker: &str) -> Result<(), StorageError> {
-        create_empty(target.root, &target.notes(), marker)
+    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
+        create_empty(target.root, &target.marker_directory(), marker)
     }
 }
 
@@ -197,17 +198,17 @@ struct LocalFileWriter {
     /// Whether the last column of a batch tells which rows are left out, because they only remove others.
     drops_deleted: bool,
     staged: PathBuf,
-    staging: Staging,
+    staging: StagingArea,
 }
 
 #[derive(Debug)]
 struct StagedFile {
-    published: Published,
+    published: CommittedOutput,
     staged: PathBuf,
-    staging: Staging,
+    staging: StagingArea,
 }
 
-impl Sink<LocalStep> for LocalFileWriter {
+impl SinkWriter<LocalStep> for LocalFileWriter {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         if self.drops_deleted {
             self.writer.write(&new_keys::without_deleted(batch)?)
@@ -216,7 +217,7 @@ impl Sink<LocalStep> for LocalFileWriter {
         }
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged<LocalStep>, StorageError> {
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<LocalStep>, StorageError> {
         let Self {
             writer,
             staged,
@@ -232,11 +233,11 @@ impl Sink<LocalStep> for LocalFileWriter {
 }
 
 impl StagedOutput<LocalStep> for StagedFile {
-    fn published(&self) -> Published {
+    fn published(&self) -> CommittedOutput {
         self.published.clone()
     }
 
-    fn prepare(&mut self, _: &Batch) -> Result<LocalStep, StorageError> {
+    fn prepare(&mut self, _: &BatchIdentity) -> Result<LocalStep, StorageError> {
         self.staging.prepare()?;
         Ok(LocalStep::File(FileStep::new(
             &self.staged,

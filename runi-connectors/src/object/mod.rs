@@ -24,13 +24,13 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::http::HttpBuilder;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, ObjectStoreScheme, PutPayload};
-use partitions::{Prefix, PrefixPlan};
+use partitions::{ObjectPrefix, PrefixPlan};
 use runi_formats::open_files;
 use runi_io::StorageError;
-use runi_io::connector::{Connector, DeliveryGuarantee, MarkerStore, Target};
+use runi_io::connector::{Connector, DeliveryGuarantee, MarkerStore, StateTarget};
 use runi_io::runtime::runtime;
 use runi_io::secret::{SecretOrigin, SecretOrigins, password};
-use runi_io::sink::{Ending, Sink, SinkSpec, TransactionalSink};
+use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
 use runi_model::ir::OBJECT_SCHEMES;
 use runi_model::lock;
@@ -53,16 +53,16 @@ pub struct StoreSettings {
 
 /// The settings of this process, and the buckets that it has used. Each bucket has one client, because logging in can take as long as a request.
 #[derive(Default)]
-struct Stores {
+struct ObjectStores {
     settings: StoreSettings,
     buckets: HashMap<String, Arc<dyn ObjectStore>>,
 }
 
-static STORES: LazyLock<Mutex<Stores>> = LazyLock::new(Mutex::default);
+static STORES: LazyLock<Mutex<ObjectStores>> = LazyLock::new(Mutex::default);
 
 /// Replaces the settings for object stores in this process.
 pub fn configure_stores(settings: StoreSettings) {
-    *lock(&STORES) = Stores {
+    *lock(&STORES) = ObjectStores {
         settings,
         buckets: HashMap::new(),
     };
@@ -93,18 +93,18 @@ impl StoreSettings {
 }
 
 #[derive(Debug)]
-pub(crate) struct Objects;
+pub(crate) struct ObjectStoreConnector;
 
 /// A prepared commit in an object store.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ObjectCommit {
-    Object(write::Plan),
+    Object(write::UploadPlan),
     Partitions(PrefixPlan),
 }
 
-impl From<Objects> for Connector {
-    fn from(inner: Objects) -> Self {
+impl From<ObjectStoreConnector> for Connector {
+    fn from(inner: ObjectStoreConnector) -> Self {
         let inner = Arc::new(inner);
         Self::new("object_store", |location| {
             location
@@ -118,7 +118,7 @@ impl From<Objects> for Connector {
     }
 }
 
-impl Source for Objects {
+impl Source for ObjectStoreConnector {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
@@ -132,20 +132,23 @@ impl Source for Objects {
     }
 }
 
-impl TransactionalSink for Objects {
+impl TransactionalSink for ObjectStoreConnector {
     type Prepared = ObjectCommit;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<ObjectCommit>>, StorageError> {
+    fn begin(
+        &self,
+        spec: &SinkSpec<'_>,
+    ) -> Result<Box<dyn SinkWriter<ObjectCommit>>, StorageError> {
         if spec.partition.is_empty() {
             return write::open(spec);
         }
 
         let target = std::path::Path::new(&spec.location.path);
-        let prefix = Box::new(Prefix::new(&spec.location.path));
+        let prefix = Box::new(ObjectPrefix::new(&spec.location.path));
         partitioned::open(spec, target, prefix, remote_staging(spec, target)?)
     }
 
-    fn commit(&self, prepared: Vec<ObjectCommit>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<ObjectCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
         prepared
             .into_iter()
             .map(|commit| match commit {
@@ -156,20 +159,20 @@ impl TransactionalSink for Objects {
     }
 }
 
-impl MarkerStore for Objects {
-    fn markers(&self, target: &Target<'_>) -> Result<Vec<String>, StorageError> {
-        let (store, directory) = store(&target.notes())?;
+impl MarkerStore for ObjectStoreConnector {
+    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
+        let (store, directory) = store(&target.marker_directory())?;
         let found: Vec<ObjectMeta> =
             wait(async move { store.list(Some(&directory)).try_collect().await })
                 .map_err(StorageError::io("read", &target.location.path))?;
         Ok(found
             .iter()
-            .filter_map(|note| note.location.filename().map(str::to_owned))
+            .filter_map(|marker| marker.location.filename().map(str::to_owned))
             .collect())
     }
 
-    fn add_marker(&self, target: &Target<'_>, marker: &str) -> Result<(), StorageError> {
-        let (store, path) = store(&format!("{}/{marker}", target.notes()))?;
+    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
+        let (store, path) = store(&format!("{}/{marker}", target.marker_directory()))?;
         wait(async move { store.put(&path, PutPayload::new()).await })
             .map(drop)
             .map_err(StorageError::io("write", &target.location.path))

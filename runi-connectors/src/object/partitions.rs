@@ -1,12 +1,12 @@
 //! Partitions in an object store. Each file is staged and published like a single object.
 
-use super::write::{Plan, StagedCopy, Version, remove_object, version};
+use super::write::{StagedCopy, UploadPlan, UploadedVersion, remove_object, version};
 use super::{ObjectCommit, store, wait};
-use crate::common::partitioned::{PartitionStore, ending_of_all, overtaken};
+use crate::common::partitioned::{PartitionStore, combined_outcome, overtaken};
 use futures::TryStreamExt;
 use object_store::ObjectMeta;
 use runi_io::StorageError;
-use runi_io::sink::Ending;
+use runi_io::sink::CommitOutcome;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,7 +17,7 @@ const AT_ONCE: usize = 8;
 
 /// The objects below an address.
 #[derive(Debug)]
-pub(super) struct Prefix {
+pub(super) struct ObjectPrefix {
     /// It has no `/` at the end.
     address: String,
     staged: Vec<StagedCopy>,
@@ -26,12 +26,12 @@ pub(super) struct Prefix {
 /// What a publish needs.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PrefixPlan {
-    objects: Vec<Plan>,
+    objects: Vec<UploadPlan>,
     /// The objects to remove, by their addresses.
-    outdated: Vec<(String, Option<Version>)>,
+    outdated: Vec<(String, Option<UploadedVersion>)>,
 }
 
-impl Prefix {
+impl ObjectPrefix {
     pub(super) fn new(address: &str) -> Self {
         Self {
             address: address.trim_end_matches('/').to_owned(),
@@ -44,7 +44,7 @@ impl Prefix {
     }
 }
 
-impl PartitionStore<ObjectCommit> for Prefix {
+impl PartitionStore<ObjectCommit> for ObjectPrefix {
     fn list(&self) -> Result<Vec<String>, StorageError> {
         let (store, prefix) = store(&self.address)?;
         let listed = prefix.clone();
@@ -94,14 +94,14 @@ impl PartitionStore<ObjectCommit> for Prefix {
 
 impl PrefixPlan {
     /// Publishes the objects that are still staged, and then removes the outdated ones that nobody has changed since.
-    pub(super) fn publish(&self) -> Result<Ending, StorageError> {
+    pub(super) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         // A row may have moved to another partition since, and would be in both.
-        if for_all(&self.objects, Plan::is_overtaken)?.contains(&true) {
-            return for_all(&self.objects, Plan::remove_staged).map(|_| overtaken());
+        if for_all(&self.objects, UploadPlan::is_overtaken)?.contains(&true) {
+            return for_all(&self.objects, UploadPlan::remove_staged).map(|_| overtaken());
         }
-        let ending = ending_of_all(for_all(&self.objects, Plan::publish)?);
-        if ending == Ending::Published {
-            let remove = |(address, before): &(String, Option<Version>)| {
+        let commit_outcome = combined_outcome(for_all(&self.objects, UploadPlan::publish)?);
+        if commit_outcome == CommitOutcome::Published {
+            let remove = |(address, before): &(String, Option<UploadedVersion>)| {
                 if before.is_some() && version(address)? == *before {
                     remove_object(address, store(address)?.1)
                 } else {
@@ -110,7 +110,7 @@ impl PrefixPlan {
             };
             for_all(&self.outdated, remove)?;
         }
-        Ok(ending)
+        Ok(commit_outcome)
     }
 }
 
@@ -128,7 +128,7 @@ fn for_all<T: Sync, R: Send>(
         let mut results = Vec::new();
         for thread in threads
             .collect::<Result<Vec<_>, _>>()
-            .map_err(StorageError::engine("cannot start a thread"))?
+            .map_err(StorageError::context("cannot start a thread"))?
         {
             let part: Result<Vec<R>, _> = thread.join().map_err(|_| {
                 StorageError::bug("cannot write a partition", "the writer panicked")

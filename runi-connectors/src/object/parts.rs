@@ -17,7 +17,7 @@ const PART: u64 = 8 << 20;
 
 /// An object, which can be opened more than once.
 #[derive(Debug, Clone)]
-pub(super) struct Content {
+pub(super) struct ObjectContent {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) path: Path,
     pub(super) size: u64,
@@ -25,29 +25,29 @@ pub(super) struct Content {
     whole: Arc<OnceLock<Bytes>>,
 }
 
-struct OpenObject {
-    content: Content,
-    parts: Mutex<Parts>,
+struct CachedObject {
+    content: ObjectContent,
+    parts: Mutex<RangeCache>,
 }
 
-struct Part {
+struct CachedRange {
     start: u64,
     bytes: Bytes,
 }
 
 /// The parts of an object that are in memory.
-struct Parts {
+struct RangeCache {
     size: u64,
     /// Nothing is requested in advance from here on.
     end: u64,
-    current: Option<Part>,
+    current: Option<CachedRange>,
     /// Readers sometimes go back a few bytes.
-    previous: Option<Part>,
+    previous: Option<CachedRange>,
     /// The start of the next part, and its request.
-    next: Option<(u64, Receiver<object_store::Result<Part>>)>,
+    next: Option<(u64, Receiver<object_store::Result<CachedRange>>)>,
 }
 
-impl Content {
+impl ObjectContent {
     pub(super) fn new(store: Arc<dyn ObjectStore>, path: Path, size: u64) -> Self {
         Self {
             store,
@@ -58,13 +58,16 @@ impl Content {
     }
 
     /// Sends a request for a range.
-    fn request(&self, range: Range<u64>) -> io::Result<Receiver<object_store::Result<Part>>> {
+    fn request(
+        &self,
+        range: Range<u64>,
+    ) -> io::Result<Receiver<object_store::Result<CachedRange>>> {
         let Self {
             store, path, whole, ..
         } = self.clone();
         start(async move {
             if let Some(bytes) = whole.get() {
-                return Ok(Part {
+                return Ok(CachedRange {
                     start: 0,
                     bytes: bytes.clone(),
                 });
@@ -73,12 +76,12 @@ impl Content {
             match store.get_range(&path, range.clone()).await {
                 Err(object_store::Error::NotSupported { .. }) => {
                     let bytes = store.get(&path).await?.bytes().await?;
-                    Ok(Part {
+                    Ok(CachedRange {
                         start: 0,
                         bytes: whole.get_or_init(|| bytes).clone(),
                     })
                 }
-                part => Ok(Part {
+                part => Ok(CachedRange {
                     start: range.start,
                     bytes: part?,
                 }),
@@ -88,16 +91,16 @@ impl Content {
 }
 
 /// On its own, it is a data file of a table, which nobody changes.
-impl Blob for Content {
+impl Blob for ObjectContent {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
-        let parts = Parts {
+        let parts = RangeCache {
             size: PART,
             end: self.size,
             current: None,
             previous: None,
             next: None,
         };
-        Ok(Arc::new(OpenObject {
+        Ok(Arc::new(CachedObject {
             content: self.clone(),
             parts: Mutex::new(parts),
         }))
@@ -108,7 +111,7 @@ impl Blob for Content {
     }
 }
 
-impl Part {
+impl CachedRange {
     fn end(&self) -> u64 {
         self.start + self.bytes.len() as u64
     }
@@ -123,7 +126,7 @@ impl Part {
     }
 }
 
-impl Parts {
+impl RangeCache {
     fn copy(&self, buffer: &mut [u8], offset: u64) -> Option<usize> {
         [&self.current, &self.previous]
             .into_iter()
@@ -132,7 +135,7 @@ impl Parts {
     }
 }
 
-impl ReadAt for OpenObject {
+impl ReadAt for CachedObject {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let size = self.content.size;
         if offset >= size || buffer.is_empty() {

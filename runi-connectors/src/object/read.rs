@@ -1,6 +1,6 @@
 //! Finds objects.
 
-use super::parts::Content;
+use super::parts::ObjectContent;
 use super::{store, wait};
 use futures::TryStreamExt;
 use object_store::path::Path;
@@ -19,8 +19,8 @@ use std::time::{Duration, SystemTime};
 const TOLERANCE: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
-struct Object {
-    content: Content,
+struct TableObject {
+    content: ObjectContent,
     meta: ObjectMeta,
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn table_file(address: &str, name: &str, size: u64) -> Result<DataFil
         shown,
         size,
         Compression::None,
-        Arc::new(Content::new(store, path, size)),
+        Arc::new(ObjectContent::new(store, path, size)),
     ))
 }
 
@@ -128,12 +128,12 @@ pub(crate) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError>
     found.sort_by(|a, b| a.location.cmp(&b.location));
     let file = |meta: ObjectMeta| {
         let name = format!("{root}/{}", meta.location);
-        let content = Content::new(Arc::clone(&store), meta.location.clone(), meta.size);
+        let content = ObjectContent::new(Arc::clone(&store), meta.location.clone(), meta.size);
         DataFile::new(
             name,
             meta.size,
             spec.compression(),
-            Arc::new(Object { content, meta }),
+            Arc::new(TableObject { content, meta }),
         )
     };
     Ok(found.into_iter().map(file).collect())
@@ -163,13 +163,13 @@ fn has_delta_log(store: Arc<dyn ObjectStore>, directory: &str) -> io::Result<boo
     }
 }
 
-impl Blob for Object {
+impl Blob for TableObject {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
         self.content.open()
     }
 
     fn is_unchanged(&self) -> bool {
-        let Content { store, path, .. } = self.content.clone();
+        let ObjectContent { store, path, .. } = self.content.clone();
         // In a listing, Azure leaves out the quotes of the tag, and other stores give the time in milliseconds.
         let tag = |meta: &ObjectMeta| {
             meta.e_tag

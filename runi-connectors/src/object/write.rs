@@ -8,7 +8,10 @@ use object_store::{
     PutMultipartOptions, WriteMultipart,
 };
 use runi_formats::FormatWriter;
-use runi_io::sink::{Batch, Ending, Published, Sink, SinkSpec, Staged, StagedOutput};
+use runi_io::sink::{
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, SinkSpec, SinkWriter,
+    StagedOutput,
+};
 use runi_io::{StorageError, if_found};
 use runi_model::record::NotWritten;
 use serde::{Deserialize, Serialize};
@@ -27,7 +30,7 @@ const LARGEST_COPY: u64 = 5_000_000_000;
 const ID: Attribute = Attribute::Metadata(std::borrow::Cow::Borrowed("runi"));
 
 #[derive(Debug)]
-struct OpenObject {
+struct ObjectWriter {
     address: String,
     writer: FormatWriter,
     /// The same file, to read it later.
@@ -36,7 +39,7 @@ struct OpenObject {
 
 /// What a publish needs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Plan {
+pub(crate) struct UploadPlan {
     address: String,
     staged: String,
     id: String,
@@ -46,18 +49,18 @@ pub(crate) struct Plan {
 
 #[derive(Debug)]
 struct StagedObject {
-    published: Published,
+    published: CommittedOutput,
     copy: StagedCopy,
 }
 
 /// The rows of an object under a temporary name. Dropping it removes them, unless a publish journal needs them.
 #[derive(Debug)]
 pub(super) struct StagedCopy {
-    plan: Plan,
+    plan: UploadPlan,
     is_needed: bool,
 }
 
-pub(super) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<ObjectCommit>>, StorageError> {
+pub(super) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<ObjectCommit>>, StorageError> {
     let address = spec.location.path.clone();
     let file = tempfile::tempfile().map_err(StorageError::io("create", &address))?;
     let rows = file
@@ -65,7 +68,7 @@ pub(super) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<ObjectCommit>>, S
         .map_err(StorageError::io("create", &address))?;
     // A wrong address or password fails before any row is read.
     version(&address)?;
-    Ok(Box::new(OpenObject {
+    Ok(Box::new(ObjectWriter {
         writer: FormatWriter::new(spec, &address, file)?,
         address,
         rows,
@@ -73,10 +76,10 @@ pub(super) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<ObjectCommit>>, S
 }
 
 /// The version of an object and the ID of its upload.
-pub(super) type Version = (Option<String>, Option<String>);
+pub(super) type UploadedVersion = (Option<String>, Option<String>);
 
 /// `None` if the object does not exist.
-pub(super) fn version(address: &str) -> Result<Option<Version>, StorageError> {
+pub(super) fn version(address: &str) -> Result<Option<UploadedVersion>, StorageError> {
     let (store, path) = store(address)?;
     let found = wait(async move {
         store
@@ -98,12 +101,12 @@ pub(super) fn version(address: &str) -> Result<Option<Version>, StorageError> {
     }))
 }
 
-impl Sink<ObjectCommit> for OpenObject {
+impl SinkWriter<ObjectCommit> for ObjectWriter {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         self.writer.write(batch)
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged<ObjectCommit>, StorageError> {
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<ObjectCommit>, StorageError> {
         let Self {
             address,
             writer,
@@ -126,7 +129,7 @@ impl StagedCopy {
     pub(super) fn upload(address: &str, directory: &str, rows: File) -> Result<Self, StorageError> {
         let id = Uuid::now_v7().to_string();
         let (store, staged) = store(&format!("{directory}/.runi/{id}"))?;
-        let plan = Plan {
+        let plan = UploadPlan {
             address: address.to_owned(),
             staged: staged.to_string(),
             id: id.clone(),
@@ -141,8 +144,8 @@ impl StagedCopy {
         })
     }
 
-    /// Notes which object is there now.
-    pub(super) fn prepare(&mut self) -> Result<Plan, StorageError> {
+    /// Records which object is there now.
+    pub(super) fn prepare(&mut self) -> Result<UploadPlan, StorageError> {
         self.plan.before = version(&self.plan.address)?.and_then(|(tag, _)| tag);
         Ok(self.plan.clone())
     }
@@ -195,11 +198,11 @@ pub(crate) async fn upload(
 }
 
 impl StagedOutput<ObjectCommit> for StagedObject {
-    fn published(&self) -> Published {
+    fn published(&self) -> CommittedOutput {
         self.published.clone()
     }
 
-    fn prepare(&mut self, _: &Batch) -> Result<ObjectCommit, StorageError> {
+    fn prepare(&mut self, _: &BatchIdentity) -> Result<ObjectCommit, StorageError> {
         self.copy.prepare().map(ObjectCommit::Object)
     }
 
@@ -233,7 +236,7 @@ pub(super) fn remove_object(address: &str, path: Path) -> Result<(), StorageErro
         .map_err(StorageError::io("write", address))
 }
 
-impl Plan {
+impl UploadPlan {
     /// Whether somebody else has written to the address since the plan was made.
     pub(super) fn is_overtaken(&self) -> Result<bool, StorageError> {
         let (tag, id) = version(&self.address)?.unwrap_or_default();
@@ -245,7 +248,7 @@ impl Plan {
     }
 
     /// Copies the staged object to its address, unless this has already been done, or somebody else has written there.
-    pub(super) fn publish(&self) -> Result<Ending, StorageError> {
+    pub(super) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         let now = version(&self.address)?;
         let is_done = now
             .as_ref()
@@ -253,7 +256,7 @@ impl Plan {
         if !is_done {
             if now.and_then(|(tag, _)| tag) != self.before {
                 self.remove_staged()?;
-                return Ok(Ending::refused(
+                return Ok(CommitOutcome::refused(
                     "was not written: somebody else changed it while the run published",
                 ));
             }
@@ -261,13 +264,13 @@ impl Plan {
                 (store(&self.address)?, object(&self.address, &self.staged)?);
             match wait(copy(store, staged, path, LARGEST_COPY)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    return Ok(Ending::NotWritten(NotWritten::Deleted));
+                    return Ok(CommitOutcome::NotWritten(NotWritten::Deleted));
                 }
                 copied => copied.map_err(StorageError::io("write", &self.address))?,
             }
         }
         self.remove_staged()?;
-        Ok(Ending::Published)
+        Ok(CommitOutcome::Published)
     }
 }
 

@@ -1,13 +1,13 @@
 //! What the catalog of a database says about a table.
 
-use super::Table;
-use super::session::Session;
+use super::PgTableName;
+use super::session::PgSession;
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, TimeUnit};
 use arrow::util::display::array_value_to_string;
-use runi_formats::pgcopy::Encoding;
+use runi_formats::pgcopy::CopyEncoding;
 use runi_io::StorageError;
-use runi_io::source::{Comparator, Comparison, SourceSpec};
+use runi_io::source::{ColumnComparison, Comparator, SourceSpec};
 use runi_model::ir::DELETED_FIELD;
 use runi_model::sql::{literal, quote_name};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(super) const UNDERLYING_RELATIONS: &str = "
     )";
 
 /// A table or a view.
-pub(super) struct Relation {
+pub(super) struct PgRelation {
     /// Whether `copy` does the same as `insert`. It ignores rules, and the server refuses it for most views and for row-level security.
     pub(super) takes_copy: bool,
     pub(super) columns: Vec<TableColumn>,
@@ -37,7 +37,7 @@ pub(super) struct Relation {
     pub(super) unique: Vec<Vec<String>>,
 }
 
-impl Relation {
+impl PgRelation {
     /// Adds the column [`DELETED_FIELD`] if only the contract has it, and returns whether it did. So the contract of a stream also reads the
     /// table as a whole.
     pub(super) fn add_deleted(&mut self, spec: &SourceSpec<'_>) -> bool {
@@ -114,20 +114,20 @@ impl TableColumn {
     }
 
     /// The expression that `copy` sends, and its encoding, for values that get the type `ty`.
-    pub(super) fn sent(&self, ty: &DataType) -> (String, Encoding) {
+    pub(super) fn sent(&self, ty: &DataType) -> (String, CopyEncoding) {
         let name = quote_name(&self.name);
-        if self.is_array && self.has_json() && Encoding::JsonArray.fits(ty) {
-            return (format!("to_json({name}::text[])"), Encoding::JsonArray);
+        if self.is_array && self.has_json() && CopyEncoding::JsonArray.fits(ty) {
+            return (format!("to_json({name}::text[])"), CopyEncoding::JsonArray);
         }
 
         let encoding = match self.base.as_str() {
-            "int2" | "int4" | "int8" => Encoding::Integer,
-            "bool" => Encoding::Boolean,
-            "numeric" => Encoding::Numeric,
-            "date" => Encoding::Date,
-            "timestamp" => Encoding::Timestamp { has_zone: false },
-            "timestamptz" => Encoding::Timestamp { has_zone: true },
-            _ => Encoding::Text,
+            "int2" | "int4" | "int8" => CopyEncoding::Integer,
+            "bool" => CopyEncoding::Boolean,
+            "numeric" => CopyEncoding::Numeric,
+            "date" => CopyEncoding::Date,
+            "timestamp" => CopyEncoding::Timestamp { has_zone: false },
+            "timestamptz" => CopyEncoding::Timestamp { has_zone: true },
+            _ => CopyEncoding::Text,
         };
         if encoding.fits(ty) {
             return (name, encoding);
@@ -137,14 +137,14 @@ impl TableColumn {
             "bytea" => format!("encode({name}, 'hex')"),
             "money" => format!("{name}::numeric::text"),
             "bpchar" | "uuid" | "jsonb" | "float4" | "float8" | "time" => format!("{name}::text"),
-            _ if encoding != Encoding::Text && encoding != Encoding::Boolean => {
+            _ if encoding != CopyEncoding::Text && encoding != CopyEncoding::Boolean => {
                 format!("{name}::text")
             }
             _ if self.is_nested => format!("to_json({name})"),
             // For some types, a cast returns another text than `copy`.
             _ => format!("case when {name} is not null then concat({name}) end"),
         };
-        (text, Encoding::Text)
+        (text, CopyEncoding::Text)
     }
 
     /// Whether its values, or their elements, are JSON.
@@ -161,14 +161,14 @@ impl TableColumn {
     /// violate a unique index.
     pub(super) fn keeps_apart(&self, ty: &DataType) -> bool {
         let is_same = match self.sent(ty).1 {
-            Encoding::Integer | Encoding::Boolean | Encoding::Date => true,
+            CopyEncoding::Integer | CopyEncoding::Boolean | CopyEncoding::Date => true,
             _ => ty.is_string() && ["text", "varchar", "uuid"].contains(&self.base.as_str()),
         };
         is_same && self.is_required
     }
 
     /// The condition for rows that the scenario needs. `None` if the database would compare other values than Runi.
-    pub(super) fn condition(&self, comparison: &Comparison) -> Option<String> {
+    pub(super) fn condition(&self, comparison: &ColumnComparison) -> Option<String> {
         let ty = match (self.base.as_str(), comparison.value.data_type()) {
             ("int2" | "int4" | "int8", ty) if ty.is_signed_integer() => "int8",
             ("numeric", ty) if ty.is_integer() || matches!(ty, DataType::Decimal128(..)) => {
@@ -228,14 +228,14 @@ impl TableColumn {
 }
 
 /// `name` is as in SQL.
-pub(super) fn exists(session: &Session, name: &str) -> Result<bool, StorageError> {
+pub(super) fn exists(session: &PgSession, name: &str) -> Result<bool, StorageError> {
     Ok(!session
         .query("select where to_regclass($1) is not null", &[name])?
         .is_empty())
 }
 
 /// The size of the rows of a table in bytes, and the number of its blocks, which can be read one after another. Both are 0 for a view.
-pub(super) fn size(session: &Session, table: &Table) -> Result<(u64, u64), StorageError> {
+pub(super) fn size(session: &PgSession, table: &PgTableName) -> Result<(u64, u64), StorageError> {
     let found = session.query(
         "select coalesce(pg_relation_size(oid), 0), current_setting('block_size')::int8 from pg_class where oid = to_regclass($1) and relkind in ('r', 'm')",
         &[&table.to_string()],
@@ -254,7 +254,10 @@ pub(super) fn size(session: &Session, table: &Table) -> Result<(u64, u64), Stora
 }
 
 /// `None` if the table does not exist. This does not wait for locks on the table.
-pub(super) fn find(session: &Session, table: &Table) -> Result<Option<Relation>, StorageError> {
+pub(super) fn find(
+    session: &PgSession,
+    table: &PgTableName,
+) -> Result<Option<PgRelation>, StorageError> {
     let name = table.to_string();
     let found = session.query(
         "select relkind in ('r', 'p') and not relhasrules and not row_security_active(oid) from pg_class where oid = to_regclass($1)",
@@ -285,7 +288,7 @@ pub(super) fn find(session: &Session, table: &Table) -> Result<Option<Relation>,
     )?;
 
     let read = || {
-        Ok(Relation {
+        Ok(PgRelation {
             takes_copy: found.try_get(0)?,
             columns: columns
                 .iter()

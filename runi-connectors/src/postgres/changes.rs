@@ -3,10 +3,10 @@
 //! If the rows are only added, `copy` writes them to the table itself. Otherwise, it writes them to a temporary table, and statements take
 //! them from there.
 
-use super::Table;
-use super::catalog::{Relation, UNDERLYING_RELATIONS};
+use super::PgTableName;
+use super::catalog::{PgRelation, UNDERLYING_RELATIONS};
 use super::columns::NewColumn;
-use super::session::{Session, StagedRows};
+use super::session::{PgSession, PgStagedRows};
 use crate::common::transaction::cascade_refusal;
 use crate::common::transaction::refusal;
 use crate::common::versions::versions_query;
@@ -33,8 +33,8 @@ pub(super) enum DeleteScope {
 /// Rejects a delete-and-insert that `on delete cascade`, `set null` or `set default` would
 /// propagate to other rows.
 pub(super) fn check_cascades(
-    session: &Session,
-    table: &Table,
+    session: &PgSession,
+    table: &PgTableName,
     scope: DeleteScope,
 ) -> Result<(), StorageError> {
     let has_other_rows = match scope {
@@ -55,18 +55,18 @@ pub(super) fn check_cascades(
 }
 
 /// The changes of one load. In the statements, `t` is a row of the table, and `s` a staged one.
-pub(super) struct Changes<'a> {
-    pub(super) table: &'a Table,
+pub(super) struct PgChanges<'a> {
+    pub(super) table: &'a PgTableName,
     /// `None` if the table does not exist yet.
-    pub(super) target: Option<&'a Relation>,
+    pub(super) target: Option<&'a PgRelation>,
     pub(super) mode: &'a WriteMode,
     pub(super) key_is_unique: bool,
     pub(super) columns: &'a [NewColumn],
 }
 
-impl Changes<'_> {
+impl PgChanges<'_> {
     /// Creates the table or its new columns, and changes its rows.
-    pub(super) fn make(&self, session: &Session, rows: StagedRows) -> Result<(), StorageError> {
+    pub(super) fn make(&self, session: &PgSession, rows: PgStagedRows) -> Result<(), StorageError> {
         if let Some(scope) = self.delete_scope() {
             check_cascades(session, self.table, scope)?;
         }
@@ -156,7 +156,7 @@ impl Changes<'_> {
     }
 
     /// Gives a new table its primary key.
-    fn add_key(&self, session: &Session) -> Result<(), StorageError> {
+    fn add_key(&self, session: &PgSession) -> Result<(), StorageError> {
         if self.target.is_some() || !self.key_is_unique {
             return Ok(());
         }
@@ -174,7 +174,7 @@ impl Changes<'_> {
     }
 
     /// Creates the table [`ROWS`], and checks that the types of the target keep its values.
-    fn fill_rows(&self, session: &Session, rows: StagedRows) -> Result<(), StorageError> {
+    fn fill_rows(&self, session: &PgSession, rows: PgStagedRows) -> Result<(), StorageError> {
         let deleted = quote_name(DELETED);
         let columns: String = self
             .columns

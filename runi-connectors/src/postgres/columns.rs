@@ -1,6 +1,6 @@
 //! Compares the columns of a sink with those of its table.
 
-use super::catalog::{Relation, TableColumn};
+use super::catalog::{PgRelation, TableColumn};
 use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
 use runi_io::json::is_json_list;
 use runi_model::sql::quote_name;
@@ -28,15 +28,15 @@ pub(super) enum ColumnError {
 
 /// A column of the staged rows.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct StagedColumn {
+pub(super) struct PgStagedColumn {
     name: String,
     ty: String,
     /// The element type of a list whose target is an array. Lists are staged as `jsonb`.
     element: Option<String>,
 }
 
-impl StagedColumn {
-    pub(super) fn new(field: &Field, target: Option<&Relation>) -> Result<Self, ColumnError> {
+impl PgStagedColumn {
+    pub(super) fn new(field: &Field, target: Option<&PgRelation>) -> Result<Self, ColumnError> {
         let name = field.name().clone();
         let mut columns = target.iter().flat_map(|target| &target.columns);
         let is_array = columns.any(|column| column.name == name && column.is_array);
@@ -63,7 +63,7 @@ impl StagedColumn {
 }
 
 /// How a staged value gets the type of the target.
-enum Conversion {
+enum PgConversion {
     Cast,
     /// A list with this element type becomes an array.
     ListToArray(String),
@@ -80,15 +80,15 @@ pub(super) struct NewColumn {
     pub(super) ty: String,
     /// Whether the target does not have it yet.
     pub(super) is_new: bool,
-    conversion: Conversion,
+    conversion: PgConversion,
     /// Whether the target stores floats, possibly in a domain or an array.
     is_float: bool,
 }
 
 /// Matches the staged columns with those of the target.
 pub(super) fn compare(
-    staged: &[StagedColumn],
-    target: Option<&Relation>,
+    staged: &[PgStagedColumn],
+    target: Option<&PgRelation>,
 ) -> Result<Vec<NewColumn>, ColumnError> {
     let is_missing = |column: &&TableColumn| {
         column.is_required
@@ -109,7 +109,7 @@ pub(super) fn compare(
 }
 
 /// A column without a zone gets times in UTC, but a source reads them in the zone of its field.
-pub(super) fn check_zones(schema: &Schema, target: &Relation) -> Result<(), ColumnError> {
+pub(super) fn check_zones(schema: &Schema, target: &PgRelation) -> Result<(), ColumnError> {
     for TableColumn { name, .. } in target
         .columns
         .iter()
@@ -134,20 +134,20 @@ pub(super) fn check_zones(schema: &Schema, target: &Relation) -> Result<(), Colu
 }
 
 impl NewColumn {
-    fn new(staged: &StagedColumn, target: Option<&Relation>) -> Result<Self, ColumnError> {
+    fn new(staged: &PgStagedColumn, target: Option<&PgRelation>) -> Result<Self, ColumnError> {
         let (name, own) = (staged.name.clone(), staged.ty.clone());
         let column =
             target.and_then(|target| target.columns.iter().find(|column| column.name == name));
         let conversion = match (&staged.element, column.filter(|column| column.is_array)) {
-            (Some(element), Some(_)) => Conversion::ListToArray(element.clone()),
+            (Some(element), Some(_)) => PgConversion::ListToArray(element.clone()),
             (Some(_), None) => return Err(ColumnError::NotAnArray(name)),
             (None, Some(array)) if own == "jsonb" && array.has_json() => {
-                Conversion::JsonToArray("jsonb_array_elements")
+                PgConversion::JsonToArray("jsonb_array_elements")
             }
             (None, Some(_)) if own == "jsonb" => {
-                Conversion::JsonToArray("jsonb_array_elements_text")
+                PgConversion::JsonToArray("jsonb_array_elements_text")
             }
-            (None, _) => Conversion::Cast,
+            (None, _) => PgConversion::Cast,
         };
 
         let Some(column) = column else {
@@ -184,10 +184,10 @@ impl NewColumn {
     pub(super) fn value(&self, row: &str) -> String {
         let name = format!("{row}.{}", quote_name(&self.name));
         let array = match &self.conversion {
-            Conversion::Cast if self.own == self.ty => return name,
-            Conversion::Cast => return format!("{name}::{}", self.ty),
-            Conversion::ListToArray(element) => typed_array(&name, element),
-            Conversion::JsonToArray(elements) => format!("array(select {elements}({name}))"),
+            PgConversion::Cast if self.own == self.ty => return name,
+            PgConversion::Cast => return format!("{name}::{}", self.ty),
+            PgConversion::ListToArray(element) => typed_array(&name, element),
+            PgConversion::JsonToArray(elements) => format!("array(select {elements}({name}))"),
         };
         format!("case when {name} is not null then {array}::{} end", self.ty)
     }
@@ -197,15 +197,15 @@ impl NewColumn {
     pub(super) fn losses(&self, rows: &str) -> Option<String> {
         let (sent, stored) = (format!("s.{}", quote_name(&self.name)), self.value("s"));
         let is_changed = match &self.conversion {
-            Conversion::Cast if self.fits() => return None,
-            Conversion::Cast => self.differs(&sent, &stored, &self.own),
-            Conversion::ListToArray(element) if self.ty == format!("{element}[]") => return None,
-            Conversion::ListToArray(element) => format!(
+            PgConversion::Cast if self.fits() => return None,
+            PgConversion::Cast => self.differs(&sent, &stored, &self.own),
+            PgConversion::ListToArray(element) if self.ty == format!("{element}[]") => return None,
+            PgConversion::ListToArray(element) => format!(
                 "exists (select from (select unnest({}) as sent, unnest({stored}) as stored) e where {})",
                 typed_array(&sent, element),
                 self.differs("e.sent", "e.stored", element)
             ),
-            Conversion::JsonToArray(_) => format!("to_jsonb({stored}) is distinct from {sent}"),
+            PgConversion::JsonToArray(_) => format!("to_jsonb({stored}) is distinct from {sent}"),
         };
         Some(format!("select from {rows} s where {is_changed} limit 1"))
     }

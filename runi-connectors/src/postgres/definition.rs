@@ -1,6 +1,6 @@
 //! The definitions of existing tables, from which contracts can be made.
 
-use super::Postgres;
+use super::PostgresConnector;
 use super::state::STATE;
 use runi_io::StorageError;
 use runi_model::ir::TableName;
@@ -14,7 +14,7 @@ const TABLES: &str = "from pg_class c join pg_namespace n on n.oid = relnamespac
 const IS_WANTED: &str =
     "and jsonb_build_array(nspname, relname) in (select jsonb_array_elements($2::text::jsonb))";
 
-impl Postgres {
+impl PostgresConnector {
     /// The tables of a database, such as `sales.orders`. `names` are tables or schemas; without any, all tables are returned.
     ///
     /// # Errors
@@ -72,7 +72,7 @@ impl Postgres {
             .map(|table| [&table.schema, &table.name])
             .collect();
         let tables = serde_json::to_string(&tables)
-            .map_err(StorageError::engine("cannot read a database"))?;
+            .map_err(StorageError::context("cannot read a database"))?;
 
         let queries = [
             format!(

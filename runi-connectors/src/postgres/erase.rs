@@ -1,34 +1,34 @@
 //! Deletes the rows of a person. Runi decides which they are, so that no value gets into the log of the server.
 
-use super::claim::Claim;
+use super::output_lock::PgTableLock;
 use super::provenance::traceable_loads;
-use super::session::Session;
+use super::session::PgSession;
 use super::state::{self, STATE};
-use super::{Databases, Table, catalog};
+use super::{PgDatabases, PgTableName, catalog};
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use runi_io::StorageError;
-use runi_io::connector::{ErasureFilter, Found};
+use runi_io::connector::{ErasureFilter, ErasureMatches};
 use runi_model::sql::{literal, quote_name};
 use std::sync::Arc;
 
-/// The start of a series in the log of loads. Its entries count the erased rows of the load whose number follows.
+/// The start of a writer ID in the log of loads. Its entries count the erased rows of the load whose number follows.
 pub(super) const ERASED: &str = "erased/";
 
 const BATCH_ROWS: usize = 8192;
 
 /// The columns that tell where a row is. No column of a table can have their names.
-const POSITION: [&str; 2] = ["tableoid", "ctid"];
+const CHECKPOINT: [&str; 2] = ["tableoid", "ctid"];
 
 pub(super) fn erase(
-    databases: &Databases,
+    databases: &PgDatabases,
     connection: &str,
     address: &str,
-    table: &Table,
+    table: &PgTableName,
     filter: &mut dyn ErasureFilter,
     is_preview: bool,
-) -> Result<Found, StorageError> {
-    let _claim = (!is_preview)
-        .then(|| Claim::take(databases, connection, address, table))
+) -> Result<ErasureMatches, StorageError> {
+    let _output_lock = (!is_preview)
+        .then(|| PgTableLock::take(databases, connection, address, table))
         .transpose()?;
     let session = databases.session(
         connection,
@@ -36,7 +36,7 @@ pub(super) fn erase(
         address,
     )?;
     let Some(relation) = catalog::find(&session, table)? else {
-        return Ok(Found::default());
+        return Ok(ErasureMatches::default());
     };
 
     if !is_preview {
@@ -53,7 +53,7 @@ pub(super) fn erase(
         .iter()
         .map(|column| column.name.as_str())
         .filter(|name| filter.needs(name));
-    let names: Vec<&str> = POSITION.into_iter().chain(needed).collect();
+    let names: Vec<&str> = CHECKPOINT.into_iter().chain(needed).collect();
     let texts: Vec<String> = names
         .iter()
         .map(|name| format!("{}::text", quote_name(name)))
@@ -63,7 +63,7 @@ pub(super) fn erase(
         texts.join(", ")
     ))?;
 
-    let mut found = Found::default();
+    let mut found = ErasureMatches::default();
     loop {
         let rows = session.query(format!("fetch {BATCH_ROWS} from searched"), &[])?;
         if rows.is_empty() {
@@ -86,8 +86,9 @@ pub(super) fn erase(
                 .map(|(name, column)| (name, Arc::new(column.clone()) as ArrayRef)),
         );
 
-        let own = found
-            .count(filter.sift(&batch.map_err(StorageError::engine("cannot search a table"))?)?);
+        let own = found.count(
+            filter.match_rows(&batch.map_err(StorageError::context("cannot search a table"))?)?,
+        );
         if let [tables, tuples, ..] = columns.as_slice()
             && !is_preview
         {
@@ -102,10 +103,10 @@ pub(super) fn erase(
     Ok(found)
 }
 
-/// Also notes which load has lost the row, so that a later run can still replace the others.
+/// Also records which load has lost the row, so that a later run can still replace the others.
 fn delete(
-    session: &Session,
-    table: &Table,
+    session: &PgSession,
+    table: &PgTableName,
     partition: &str,
     tuple: &str,
 ) -> Result<(), StorageError> {

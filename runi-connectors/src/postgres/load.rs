@@ -3,17 +3,18 @@
 //! The transaction also adds a row to the log of loads. So whoever publishes again finds out that it is done, and the next run, what the table
 //! has already.
 
-use super::Table;
-use super::catalog::{self, Relation};
-use super::changes::{Changes, DeleteScope, check_cascades};
-use super::columns::{self, StagedColumn};
+use super::PgTableName;
+use super::catalog::{self, PgRelation};
+use super::changes::{DeleteScope, PgChanges, check_cascades};
+use super::columns::{self, PgStagedColumn};
 use super::erase::ERASED;
 use super::provenance::{appended_by, xid_of_append};
-use super::session::{Session, StagedRows};
-use super::state::{self, MASK_KEY, Position, STATE};
+use super::session::{PgSession, PgStagedRows};
+use super::state::{self, MASK_KEY, PgCheckpoint, STATE};
 use runi_io::StorageError;
 use runi_io::sink::{
-    Batch, Decision, Ending, LastBatch, NO_POSITION, NewPosition, SinkSpec, TableState,
+    BatchDecision, BatchIdentity, CommitOutcome, LastBatch, NO_CHECKPOINT, NewCheckpoint, SinkSpec,
+    TableState,
 };
 use runi_model::ir::WriteMode;
 use runi_model::record::NotWritten;
@@ -25,50 +26,52 @@ const CHANGED: &str = "was not written: somebody else changed it while the run p
 
 /// What a publish needs. It has no statements, because the table may change until a killed run is completed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Load {
+pub struct PgLoad {
     pub(super) id: Uuid,
     pub(super) connection: String,
     pub(super) address: String,
     pub(super) sink: String,
     pub(super) run: String,
-    table: Table,
+    table: PgTableName,
     /// The file with the staged rows. The path starts at the workspace, which may be moved.
     pub(super) file: String,
     pub(super) digest: String,
     pub(super) rows: u64,
-    columns: Vec<StagedColumn>,
+    columns: Vec<PgStagedColumn>,
     mode: WriteMode,
     key_is_unique: bool,
     #[serde(skip)]
     again: bool,
     /// Whether the table did not exist when the load was prepared.
     is_new: bool,
-    series: String,
+    #[serde(rename = "series")]
+    writer_id: String,
     inputs: Option<String>,
     scenario: Option<String>,
     /// The last load of the table before this one.
     before: Option<i64>,
-    /// The last load of the same series.
-    before_in_series: Option<i64>,
-    positions: Vec<Position>,
+    /// The last load of the same writer.
+    #[serde(rename = "before_in_series")]
+    previous_of_writer: Option<i64>,
+    positions: Vec<PgCheckpoint>,
     /// An earlier load whose rows are removed, although the sink adds rows.
-    replaces: Option<Earlier>,
+    replaces: Option<PreviousLoad>,
     /// Whether the table has these rows already.
     is_unchanged: bool,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct Earlier {
+struct PreviousLoad {
     number: i64,
     rows: i64,
 }
 
-impl Load {
+impl PgLoad {
     pub(super) fn new(
         spec: &SinkSpec<'_>,
         connection: &str,
-        table: Table,
-        columns: Vec<StagedColumn>,
+        table: PgTableName,
+        columns: Vec<PgStagedColumn>,
         file: String,
     ) -> Self {
         Self {
@@ -86,11 +89,11 @@ impl Load {
             key_is_unique: spec.key_is_unique,
             again: spec.again,
             is_new: false,
-            series: String::new(),
+            writer_id: String::new(),
             inputs: None,
             scenario: None,
             before: None,
-            before_in_series: None,
+            previous_of_writer: None,
             positions: Vec::new(),
             replaces: None,
             is_unchanged: false,
@@ -98,7 +101,7 @@ impl Load {
     }
 
     /// The definition of the table, which nobody else can change until the transaction ends. `None` if the table does not exist.
-    fn hold(&self, session: &Session) -> Result<Option<Relation>, StorageError> {
+    fn hold(&self, session: &PgSession) -> Result<Option<PgRelation>, StorageError> {
         let table = self.table.to_string();
         // The server may still commit a load of a killed run.
         session.query(
@@ -114,11 +117,15 @@ impl Load {
     }
 
     /// Compares the batch with the last one of this sink.
-    pub(super) fn compare(&mut self, session: &Session, batch: &Batch) -> Result<(), StorageError> {
+    pub(super) fn compare(
+        &mut self,
+        session: &PgSession,
+        batch: &BatchIdentity,
+    ) -> Result<(), StorageError> {
         let failed = |error: tokio_postgres::Error| session.failed(&error);
         // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
-        self.series = state::series(
-            &batch.series,
+        self.writer_id = state::writer_id(
+            &batch.writer_id,
             if batch.identity.is_some() {
                 "/batches"
             } else {
@@ -135,15 +142,15 @@ impl Load {
         self.is_new = target.is_none();
         let lacks_columns = columns::compare(&self.columns, target.as_ref())
             .is_ok_and(|columns| columns.iter().any(|column| column.is_new));
-        (self.before, self.before_in_series) = self.last(session)?;
-        let position = self.plan_checkpoints(session, batch)?;
+        (self.before, self.previous_of_writer) = self.last(session)?;
+        let checkpoint = self.plan_checkpoints(session, batch)?;
 
         let earlier = session.query(
             format!(
                 "select number, rows, inputs, scenario from {STATE}.loads where target = $1 and series = $2 \
                  order by number desc limit 1"
             ),
-            &[&self.table.to_string(), &self.series],
+            &[&self.table.to_string(), &self.writer_id],
         )?;
 
         // Somebody may have emptied the table to load it again.
@@ -153,11 +160,11 @@ impl Load {
                 .is_empty();
         let adds_to_rows = has_rows && self.mode == WriteMode::Append && !self.again;
         if earlier.is_empty() && adds_to_rows && target.is_some_and(|target| target.takes_copy) {
-            self.check_renamed(session, batch, position)?;
+            self.check_renamed(session, batch, checkpoint)?;
         }
 
         let last = earlier.first().map(|row| {
-            let earlier = Earlier {
+            let earlier = PreviousLoad {
                 number: row.try_get("number")?,
                 rows: row.try_get("rows")?,
             };
@@ -173,20 +180,20 @@ impl Load {
             .filter(|(_, earlier)| has_rows || earlier.rows == 0);
         let found = TableState {
             last: last.map(|(last, _)| last),
-            position: position.unwrap_or(NO_POSITION),
+            checkpoint: checkpoint.unwrap_or(NO_CHECKPOINT),
             has_rows,
             lacks_columns,
         };
 
         let decided = batch.decide(&self.sink, &self.mode, self.again, found);
         match decided.map_err(|why| StorageError::sink(&self.sink, why))? {
-            Decision::Skip => self.is_unchanged = true,
-            Decision::ReplaceLast => {
+            BatchDecision::Skip => self.is_unchanged = true,
+            BatchDecision::ReplaceLast => {
                 if let Some((_, earlier)) = last {
                     self.replaces = Some(self.replaceable(session, earlier)?);
                 }
             }
-            Decision::Write => {}
+            BatchDecision::Write => {}
         }
         Ok(())
     }
@@ -194,43 +201,43 @@ impl Load {
     /// Notes the checkpoint and the mask key to store, and returns the ID of the current checkpoint.
     fn plan_checkpoints(
         &mut self,
-        session: &Session,
-        batch: &Batch,
+        session: &PgSession,
+        batch: &BatchIdentity,
     ) -> Result<Option<i64>, StorageError> {
-        let positions = state::series(&batch.series, "");
-        let position = if batch.position.is_some() {
-            state::position(session, &self.table, &positions, "id")?
+        let positions = state::writer_id(&batch.writer_id, "");
+        let checkpoint = if batch.checkpoint.is_some() {
+            state::checkpoint(session, &self.table, &positions, "id")?
         } else {
             None
         };
         self.positions.extend(
             batch
-                .new_position()
-                .map(|new| Position::new(positions, new)),
+                .new_checkpoint()
+                .map(|new| PgCheckpoint::new(positions, new)),
         );
 
         if let Some(id) = batch.mask_keys.get(&self.sink).copied() {
-            let stored = state::position(session, &self.table, MASK_KEY, "id")?;
+            let stored = state::checkpoint(session, &self.table, MASK_KEY, "id")?;
             batch
                 .check_mask_key(&self.sink, stored)
                 .map_err(|why| StorageError::sink(&self.sink, why))?;
-            self.positions.push(Position::new(
+            self.positions.push(PgCheckpoint::new(
                 MASK_KEY.to_owned(),
-                &NewPosition {
+                &NewCheckpoint {
                     id,
                     bytes: Default::default(),
                 },
             ));
         }
-        Ok(position)
+        Ok(checkpoint)
     }
 
     /// Fails if the table already received this batch under an earlier name.
     fn check_renamed(
         &self,
-        session: &Session,
-        batch: &Batch,
-        position: Option<i64>,
+        session: &PgSession,
+        batch: &BatchIdentity,
+        checkpoint: Option<i64>,
     ) -> Result<(), StorageError> {
         let query = format!(
             "select inputs from (select distinct on (target) number, inputs, xmin as mark from {STATE}.loads \
@@ -238,10 +245,10 @@ impl Load {
              lateral (select from {} t where t.xmin = l.mark limit 1) found order by number desc limit 1",
             self.table
         );
-        if let Some(row) = session.query(query, &[&self.series, &self.run])?.first() {
+        if let Some(row) = session.query(query, &[&self.writer_id, &self.run])?.first() {
             let inputs = row.try_get(0).map_err(|error| session.failed(&error))?;
             batch
-                .check_inherited(&self.sink, inputs, position)
+                .check_inherited(&self.sink, inputs, checkpoint)
                 .map_err(|why| StorageError::sink(&self.sink, why))?;
         }
         Ok(())
@@ -249,7 +256,11 @@ impl Load {
 
     /// Counts the rows that provably belong to an earlier load. Fails if they are not all of its
     /// rows, unless the user has confirmed that the others are gone.
-    fn replaceable(&self, session: &Session, earlier: Earlier) -> Result<Earlier, StorageError> {
+    fn replaceable(
+        &self,
+        session: &PgSession,
+        earlier: PreviousLoad,
+    ) -> Result<PreviousLoad, StorageError> {
         let (table, number) = (&self.table, earlier.number);
         let found = session.count(
             format!("select count(*) from {table} where {}", appended_by(number)),
@@ -273,11 +284,15 @@ impl Load {
 
         // After a wraparound, unrelated rows can have the same transaction ID.
         let rows = if found <= expected { found } else { 0 };
-        Ok(Earlier { number, rows })
+        Ok(PreviousLoad { number, rows })
     }
 
     /// Deletes the rows that [`Self::replaceable`] counted. They may have changed since.
-    fn delete_replaced(&self, session: &Session, earlier: Earlier) -> Result<(), StorageError> {
+    fn delete_replaced(
+        &self,
+        session: &PgSession,
+        earlier: PreviousLoad,
+    ) -> Result<(), StorageError> {
         let rows = format!("{} where {}", self.table, appended_by(earlier.number));
         if session.count(format!("select count(*) from {rows}"), &[])? != earlier.rows {
             return Err(session.refuses("the rows to replace have changed; run again".to_owned()));
@@ -287,12 +302,12 @@ impl Load {
         session.execute(format!("delete from {rows}"))
     }
 
-    /// The numbers of the last load of the table, and of the last one in this series.
-    fn last(&self, session: &Session) -> Result<(Option<i64>, Option<i64>), StorageError> {
+    /// The numbers of the last load of the table, and of the last one in this writer.
+    fn last(&self, session: &PgSession) -> Result<(Option<i64>, Option<i64>), StorageError> {
         let query = format!(
             "select max(number), max(number) filter (where series = $2) from {STATE}.loads where target = $1"
         );
-        let last = session.query(query, &[&self.table.to_string(), &self.series])?;
+        let last = session.query(query, &[&self.table.to_string(), &self.writer_id])?;
         last.first()
             .map_or(Ok((None, None)), |row| {
                 Ok((row.try_get(0)?, row.try_get(1)?))
@@ -303,11 +318,11 @@ impl Load {
     /// Changes the table inside of a transaction. `rows` returns `None` if the staged rows are gone.
     pub(super) fn apply(
         &self,
-        session: &Session,
-        rows: impl FnOnce() -> Result<Option<StagedRows>, StorageError>,
-    ) -> Result<Ending, StorageError> {
+        session: &PgSession,
+        rows: impl FnOnce() -> Result<Option<PgStagedRows>, StorageError>,
+    ) -> Result<CommitOutcome, StorageError> {
         if self.is_unchanged {
-            return Ok(Ending::NotWritten(NotWritten::Unchanged));
+            return Ok(CommitOutcome::NotWritten(NotWritten::Unchanged));
         }
 
         // The subtransaction identifies the rows of this load; see `provenance`.
@@ -320,15 +335,15 @@ impl Load {
             )?
             .is_empty()
         {
-            return Ok(Ending::Published);
+            return Ok(CommitOutcome::Published);
         }
 
         let Some(rows) = rows()? else {
-            return Ok(Ending::NotWritten(NotWritten::Deleted));
+            return Ok(CommitOutcome::NotWritten(NotWritten::Deleted));
         };
         if target.is_none() {
             if !self.is_new {
-                return Ok(Ending::refused(
+                return Ok(CommitOutcome::refused(
                     "was not written: somebody else removed it while the run published",
                 ));
             }
@@ -337,13 +352,13 @@ impl Load {
                 "delete from {STATE}.loads where target = {}",
                 literal(&table.to_string())
             ))?;
-        } else if self.last(session)?.1 != self.before_in_series {
+        } else if self.last(session)?.1 != self.previous_of_writer {
             // Another machine has run the same scenario since this one was killed.
-            return Ok(Ending::refused(CHANGED));
+            return Ok(CommitOutcome::refused(CHANGED));
         } else if self.mode != WriteMode::Append || self.replaces.is_some() {
             session.execute(format!("lock table {table} in share row exclusive mode"))?;
             if self.last(session)?.0 != self.before {
-                return Ok(Ending::refused(CHANGED));
+                return Ok(CommitOutcome::refused(CHANGED));
             }
             if let Some(earlier) = self.replaces.filter(|earlier| earlier.rows > 0) {
                 self.delete_replaced(session, earlier)?;
@@ -353,7 +368,7 @@ impl Load {
         let target = target.as_ref();
         let columns = columns::compare(&self.columns, target)
             .map_err(|why| session.refuses(why.to_string()))?;
-        Changes {
+        PgChanges {
             table,
             target,
             mode: &self.mode,
@@ -375,7 +390,7 @@ impl Load {
             "insert into {STATE}.loads (id, target, series, inputs, scenario, run, rows, xid) values ('{}', {}, '{}', {}, {}, {}, {}, {xid})",
             self.id,
             literal(&table.to_string()),
-            self.series,
+            self.writer_id,
             text(&self.inputs),
             text(&self.scenario),
             literal(&self.run),
@@ -383,9 +398,9 @@ impl Load {
         ))?;
         self.positions
             .iter()
-            .try_for_each(|position| position.store(session, table))?;
+            .try_for_each(|checkpoint| checkpoint.store(session, table))?;
         // Some constraints would only be checked at the end.
         session.execute("set constraints all immediate")?;
-        Ok(Ending::Published)
+        Ok(CommitOutcome::Published)
     }
 }

@@ -5,11 +5,11 @@
 
 mod catalog;
 mod changes;
-mod claim;
 mod columns;
 mod definition;
 mod erase;
 mod load;
+mod output_lock;
 mod provenance;
 mod read;
 mod replication;
@@ -20,48 +20,52 @@ mod stream;
 mod transaction;
 mod write;
 
-use crate::common::connections::{InUse, Login, in_use};
+use crate::common::connections::{DatabaseLogin, InUse, in_use};
 use crate::common::transaction::Transactions;
-use load::Load;
+use load::PgLoad;
 use runi_io::StorageError;
 use runi_io::connector::{
-    CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureSpec, Found,
-    MarkerStore, Target,
+    CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches,
+    ErasureSpec, MarkerStore, StateTarget,
 };
 use runi_io::secret::SecretOrigins;
-use runi_io::sink::{Ending, Sink, SinkSpec, TransactionalSink};
+use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{ChangeFeed, ChangeSource, OpenSource, ReadOptions, Source, SourceSpec};
-use runi_model::ir::{Format, Location, POSTGRES, TableName, database};
+use runi_model::ir::{DataLocation, POSTGRES, StorageFormat, TableName, database};
 use runi_model::sql::quote_name;
-use session::Session;
-use snapshot::Snapshot;
+use session::PgSession;
+use snapshot::PgSnapshot;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 /// The databases of an environment.
 #[derive(Debug)]
-pub struct Postgres {
-    databases: Arc<Databases>,
+pub struct PostgresConnector {
+    databases: Arc<PgDatabases>,
     /// By connection. All sources that a run has open at the same time see the same rows.
-    snapshots: InUse<String, Snapshot>,
+    snapshots: InUse<String, PgSnapshot>,
 }
 
 #[derive(Debug)]
-struct Databases {
-    logins: BTreeMap<String, Login>,
+struct PgDatabases {
+    logins: BTreeMap<String, DatabaseLogin>,
     secrets: SecretOrigins,
     root: PathBuf,
-    /// The connections that hold claims, by name.
-    holders: InUse<String, Session>,
-    transactions: Transactions<Session>,
+    /// The connections that hold locks, by name.
+    holders: InUse<String, PgSession>,
+    transactions: Transactions<PgSession>,
 }
 
-impl Postgres {
+impl PostgresConnector {
     /// `logins` are by the name of their connection. `root` is the workspace.
     #[must_use]
-    pub fn new(logins: BTreeMap<String, Login>, secrets: SecretOrigins, root: PathBuf) -> Self {
-        let databases = Arc::new(Databases {
+    pub fn new(
+        logins: BTreeMap<String, DatabaseLogin>,
+        secrets: SecretOrigins,
+        root: PathBuf,
+    ) -> Self {
+        let databases = Arc::new(PgDatabases {
             logins,
             secrets,
             root,
@@ -75,9 +79,9 @@ impl Postgres {
     }
 }
 
-impl Databases {
+impl PgDatabases {
     /// A connection to a database, whose tables are not known yet.
-    fn any_session(&self, connection: &str) -> Result<Session, StorageError> {
+    fn any_session(&self, connection: &str) -> Result<PgSession, StorageError> {
         let missing = || StorageError::NoConnection {
             connection: connection.to_owned(),
         };
@@ -89,9 +93,9 @@ impl Databases {
         )
     }
 
-    fn login(&self, connection: &str, address: &str) -> Result<&Login, StorageError> {
+    fn login(&self, connection: &str, address: &str) -> Result<&DatabaseLogin, StorageError> {
         // After a kill, another environment may publish, in which the name means another database.
-        let is_same = |login: &&Login| {
+        let is_same = |login: &&DatabaseLogin| {
             database(&login.url)
                 .is_some_and(|database| address.starts_with(&format!("{database}/")))
         };
@@ -109,23 +113,23 @@ impl Databases {
         connection: &str,
         action: &'static str,
         address: &str,
-    ) -> Result<Session, StorageError> {
+    ) -> Result<PgSession, StorageError> {
         let login = self.login(connection, address)?;
         let password = login
             .password
             .as_ref()
             .map(|reference| runi_io::secret::password(reference, &self.secrets, &self.root))
             .transpose()?;
-        Session::open(login, password, action, address)
+        PgSession::open(login, password, action, address)
     }
 }
 
 /// The connection and the table of an address such as `postgres://host/database/schema.table`.
-fn parts(location: &Location) -> Result<(&str, Table), StorageError> {
+fn parts(location: &DataLocation) -> Result<(&str, PgTableName), StorageError> {
     let table = TableName::of_address(&location.path);
     match (&location.format, table) {
-        (Format::Postgres { connection }, Some(TableName { schema, name })) => {
-            Ok((connection, Table { schema, name }))
+        (StorageFormat::Postgres { connection }, Some(TableName { schema, name })) => {
+            Ok((connection, PgTableName { schema, name }))
         }
         _ => Err(StorageError::NoConnector {
             path: location.path.clone(),
@@ -135,19 +139,19 @@ fn parts(location: &Location) -> Result<(&str, Table), StorageError> {
 
 /// The name of a table, which is displayed as in SQL.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-struct Table {
+struct PgTableName {
     schema: String,
     name: String,
 }
 
-impl std::fmt::Display for Table {
+impl std::fmt::Display for PgTableName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}.{}", quote_name(&self.schema), quote_name(&self.name))
     }
 }
 
-impl From<Postgres> for Connector {
-    fn from(inner: Postgres) -> Self {
+impl From<PostgresConnector> for Connector {
+    fn from(inner: PostgresConnector) -> Self {
         let inner = Arc::new(inner);
         Self::new(POSTGRES, |location| location.scheme() == Some(POSTGRES))
             .with_source(inner.clone())
@@ -159,7 +163,7 @@ impl From<Postgres> for Connector {
     }
 }
 
-impl Source for Postgres {
+impl Source for PostgresConnector {
     fn for_run(&self) -> Option<Arc<dyn Source>> {
         Some(Arc::new(Self {
             databases: Arc::clone(&self.databases),
@@ -178,90 +182,94 @@ impl Source for Postgres {
                 .session(connection, "read", &spec.location.path)
         };
         let snapshot = in_use(&self.snapshots, connection.to_owned(), || {
-            Snapshot::take(more()?)
+            PgSnapshot::take(more()?)
         })?;
         read::open(spec, &table, &snapshot, &more, options)
     }
 }
 
-impl TransactionalSink for Postgres {
-    type Prepared = Load;
+impl TransactionalSink for PostgresConnector {
+    type Prepared = PgLoad;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<Load>>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<PgLoad>>, StorageError> {
         let (connection, table) = parts(spec.location)?;
         write::open(spec, connection, table, &self.databases)
     }
 
-    fn commit(&self, prepared: Vec<Load>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<PgLoad>) -> Vec<Result<CommitOutcome, StorageError>> {
         self.databases
             .transactions
             .commit(&*self.databases, &prepared)
     }
 }
 
-impl ChangeSource for Postgres {
+impl ChangeSource for PostgresConnector {
     fn open_feed(
         &self,
         spec: &SourceSpec<'_>,
-        series: &str,
+        writer_id: &str,
     ) -> Result<Box<dyn ChangeFeed>, StorageError> {
         let (connection, table) = parts(spec.location)?;
-        Ok(Box::new(replication::Feed::open(
+        Ok(Box::new(replication::PgChangeFeed::open(
             &self.databases,
             connection,
             table,
             &spec.location.path,
-            series,
+            writer_id,
         )?))
     }
 }
 
-impl CheckpointStore for Postgres {
-    fn checkpoint(&self, target: &Target<'_>, _: &str) -> Result<Option<Vec<u8>>, StorageError> {
+impl CheckpointStore for PostgresConnector {
+    fn checkpoint(
+        &self,
+        target: &StateTarget<'_>,
+        _: &str,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
         let (connection, table) = parts(target.location)?;
         let session = self
             .databases
             .session(connection, "read", &target.location.path)?;
-        state::position(
+        state::checkpoint(
             &session,
             &table,
-            &state::series(target.series, ""),
+            &state::writer_id(target.writer_id, ""),
             "position",
         )
     }
 }
 
-impl MarkerStore for Postgres {
-    fn markers(&self, target: &Target<'_>) -> Result<Vec<String>, StorageError> {
+impl MarkerStore for PostgresConnector {
+    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
         let (connection, table) = parts(target.location)?;
-        state::notes(
+        state::markers(
             &self
                 .databases
                 .session(connection, "read", &target.location.path)?,
             &table,
-            target.series,
+            target.writer_id,
         )
     }
 
-    fn add_marker(&self, target: &Target<'_>, marker: &str) -> Result<(), StorageError> {
+    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
         let (connection, table) = parts(target.location)?;
-        state::add_note(
+        state::add_marker(
             &self
                 .databases
                 .session(connection, "write", &target.location.path)?,
             &table,
-            target.series,
+            target.writer_id,
             marker,
         )
     }
 }
 
-impl Eraser for Postgres {
+impl Eraser for PostgresConnector {
     fn search(
         &self,
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
-    ) -> Result<Found, StorageError> {
+    ) -> Result<ErasureMatches, StorageError> {
         let (connection, table) = parts(spec.location)?;
         erase::erase(
             &self.databases,
@@ -277,7 +285,7 @@ impl Eraser for Postgres {
         &self,
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
-    ) -> Result<Found, StorageError> {
+    ) -> Result<ErasureMatches, StorageError> {
         let (connection, table) = parts(spec.location)?;
         erase::erase(
             &self.databases,
@@ -289,7 +297,7 @@ impl Eraser for Postgres {
         )
     }
 
-    fn retention_note(&self, _: &Location) -> Option<&'static str> {
+    fn retention_note(&self, _: &DataLocation) -> Option<&'static str> {
         Some(
             "the server keeps deleted rows on its disk until `vacuum full`, and in its write-ahead log",
         )

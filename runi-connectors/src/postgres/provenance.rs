@@ -4,9 +4,9 @@
 //! alone proves nothing, because a restore can give all rows of a database the same `xmin`. So the
 //! entry also stores the ID as data, and it is trusted only while the two agree.
 
-use super::Table;
+use super::PgTableName;
 use super::catalog::UNDERLYING_RELATIONS;
-use super::session::Session;
+use super::session::PgSession;
 use super::state::STATE;
 use runi_io::StorageError;
 
@@ -34,8 +34,8 @@ pub(super) fn appended_by(load: i64) -> String {
 /// The SQL expression for the `xid` of the load that has just appended `rows` rows. It is null if
 /// a trigger or a rule wrote further rows of the table, which a backfill must not delete.
 pub(super) fn xid_of_append(
-    session: &Session,
-    table: &Table,
+    session: &PgSession,
+    table: &PgTableName,
     rows: u64,
 ) -> Result<&'static str, StorageError> {
     // The statistics avoid a table scan in the common case. A view has no `xmin` to scan.

@@ -1,15 +1,15 @@
 //! Reads a table: several connections send its blocks at the same time, and the rows keep their order.
 
-use super::Table;
-use super::catalog::{self, Relation};
-use super::session::{Session, io_error};
-use super::snapshot::{self, Snapshot};
+use super::PgTableName;
+use super::catalog::{self, PgRelation};
+use super::session::{PgSession, io_error};
+use super::snapshot::{self, PgSnapshot};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::channel::mpsc::{Receiver, Sender, channel};
 use futures::executor::block_on;
 use futures::{SinkExt, StreamExt};
-use runi_formats::pgcopy::{Columns, Encoding};
-use runi_io::source::{Comparison, DataFile, OpenSource, ReadAt, ReadOptions, SourceSpec};
+use runi_formats::pgcopy::{CopyColumns, CopyEncoding};
+use runi_io::source::{ColumnComparison, DataFile, OpenSource, ReadAt, ReadOptions, SourceSpec};
 use runi_io::{StaleSnapshot, StorageError};
 use runi_model::ir::DELETED_FIELD;
 use std::io;
@@ -33,9 +33,9 @@ const MESSAGES: usize = 32;
 /// `more` opens another connection.
 pub(super) fn open(
     spec: &SourceSpec<'_>,
-    table: &Table,
-    snapshot: &Arc<Snapshot>,
-    more: &dyn Fn() -> Result<Session, StorageError>,
+    table: &PgTableName,
+    snapshot: &Arc<PgSnapshot>,
+    more: &dyn Fn() -> Result<PgSession, StorageError>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
     let address = spec.location.path.as_str();
@@ -55,7 +55,7 @@ pub(super) fn open(
     } else {
         table.to_string()
     };
-    let mut columns = Columns::new(
+    let mut columns = CopyColumns::new(
         spec,
         relation
             .columns
@@ -65,9 +65,12 @@ pub(super) fn open(
     )?;
     let sent = relation.columns.iter().zip(columns.types());
     let sent = sent.map(|(column, ty)| {
-        ty.map_or_else(|| ("null".to_owned(), Encoding::Text), |ty| column.sent(ty))
+        ty.map_or_else(
+            || ("null".to_owned(), CopyEncoding::Text),
+            |ty| column.sent(ty),
+        )
     });
-    let (expressions, encodings): (Vec<String>, Vec<Encoding>) = sent.unzip();
+    let (expressions, encodings): (Vec<String>, Vec<CopyEncoding>) = sent.unzip();
     columns.has_unique_keys = has_unique_keys(&relation, spec, &columns);
 
     let (bytes, blocks) = catalog::size(&snapshot.session, table)?;
@@ -87,14 +90,14 @@ pub(super) fn open(
         parts.push(receiver);
     }
 
-    let rows = Rows {
+    let rows = CopyRows {
         parts,
         next: 0,
         left: queries.len(),
         message: Bytes::new(),
         position: 0,
     };
-    let stream = Stream {
+    let stream = CopyStream {
         rows: Mutex::new(rows),
         _snapshot: Arc::clone(snapshot),
     };
@@ -108,10 +111,10 @@ pub(super) fn open(
 
 /// Opens at least one connection in the snapshot, and at most one per core and query.
 fn readers(
-    snapshot: &Snapshot,
+    snapshot: &PgSnapshot,
     queries: &[String],
-    connect: &dyn Fn() -> Result<Session, StorageError>,
-) -> Result<Vec<Session>, StorageError> {
+    connect: &dyn Fn() -> Result<PgSession, StorageError>,
+) -> Result<Vec<PgSession>, StorageError> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let mut readers = Vec::new();
     for query in queries.iter().take(cores) {
@@ -137,7 +140,7 @@ fn readers(
 }
 
 /// Whether the table has a unique index for each key of the contract.
-fn has_unique_keys(relation: &Relation, spec: &SourceSpec<'_>, columns: &Columns) -> bool {
+fn has_unique_keys(relation: &PgRelation, spec: &SourceSpec<'_>, columns: &CopyColumns) -> bool {
     let apart = relation
         .columns
         .iter()
@@ -158,7 +161,7 @@ fn has_unique_keys(relation: &Relation, spec: &SourceSpec<'_>, columns: &Columns
 /// The queries whose results are the rows.
 fn queries(
     table: &str,
-    relation: &Relation,
+    relation: &PgRelation,
     blocks: u64,
     spec: &SourceSpec<'_>,
     columns: &str,
@@ -188,7 +191,7 @@ fn queries(
 }
 
 /// What leaves out rows that the scenario does not need, unless they may be duplicates of others.
-fn conditions(relation: &Relation, spec: &SourceSpec<'_>) -> Vec<String> {
+fn conditions(relation: &PgRelation, spec: &SourceSpec<'_>) -> Vec<String> {
     let is_unique = |key: &[String]| {
         relation
             .unique
@@ -201,7 +204,7 @@ fn conditions(relation: &Relation, spec: &SourceSpec<'_>) -> Vec<String> {
     {
         return Vec::new();
     }
-    let condition = |comparison: &Comparison| {
+    let condition = |comparison: &ColumnComparison| {
         relation
             .columns
             .iter()
@@ -212,12 +215,12 @@ fn conditions(relation: &Relation, spec: &SourceSpec<'_>) -> Vec<String> {
 }
 
 /// Rows, an error, or `None` at the end of a `copy`.
-type Message = io::Result<Option<Bytes>>;
+type CopyMessage = io::Result<Option<Bytes>>;
 
 fn send(
-    session: Session,
+    session: PgSession,
     queries: Vec<String>,
-    mut to: Sender<Message>,
+    mut to: Sender<CopyMessage>,
 ) -> Result<(), StorageError> {
     let client = session.client();
     session.spawn(async move {
@@ -267,15 +270,15 @@ fn send(
 }
 
 /// The rows of a table as a file that can be read once.
-struct Stream {
-    rows: Mutex<Rows>,
+struct CopyStream {
+    rows: Mutex<CopyRows>,
     /// It must not end before the rows were read.
-    _snapshot: Arc<Snapshot>,
+    _snapshot: Arc<PgSnapshot>,
 }
 
-struct Rows {
+struct CopyRows {
     /// Each sends the results of every n-th `copy`.
-    parts: Vec<Receiver<Message>>,
+    parts: Vec<Receiver<CopyMessage>>,
     /// The part with the current `copy`.
     next: usize,
     /// The number of `copy` statements that are not complete.
@@ -286,7 +289,7 @@ struct Rows {
     position: u64,
 }
 
-impl ReadAt for Stream {
+impl ReadAt for CopyStream {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut rows = runi_model::lock(&self.rows);
         if offset != rows.position {
@@ -307,7 +310,7 @@ impl ReadAt for Stream {
     }
 }
 
-impl Rows {
+impl CopyRows {
     /// The next bytes, or `None` at the end of the table.
     fn receive(&mut self) -> io::Result<Option<Bytes>> {
         while self.left > 0 {

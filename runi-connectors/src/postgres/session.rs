@@ -1,7 +1,7 @@
 //! A connection to a database.
 
-use super::stream::Connect;
-use crate::common::connections::Login;
+use super::stream::PgConnect;
+use crate::common::connections::DatabaseLogin;
 use crate::common::tls;
 use bytes::Bytes;
 use futures::SinkExt;
@@ -34,20 +34,20 @@ const COMMIT: Duration = Duration::from_secs(60);
 const PART: usize = 256 << 10;
 
 /// A file in the binary format of `copy`.
-pub(super) struct StagedRows {
+pub(super) struct PgStagedRows {
     pub(super) file: File,
     /// Stops the `copy` when it is set.
     pub(super) interrupt: Arc<AtomicBool>,
 }
 
-pub(super) struct Session {
+pub(super) struct PgSession {
     client: Arc<Client>,
     /// What it does with the table, for errors: `read` or `write`.
     action: &'static str,
     address: String,
 }
 
-impl std::fmt::Debug for Session {
+impl std::fmt::Debug for PgSession {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Session")
             .field("address", &self.address)
@@ -55,10 +55,10 @@ impl std::fmt::Debug for Session {
     }
 }
 
-impl Session {
+impl PgSession {
     /// `address` is that of the table, for errors.
     pub(super) fn open(
-        login: &Login,
+        login: &DatabaseLogin,
         password: Option<Zeroizing<Vec<u8>>>,
         action: &'static str,
         address: &str,
@@ -102,7 +102,7 @@ impl Session {
         // The library limits only the first step, but the system of a server that hangs still accepts connections.
         let limit = config.get_connect_timeout().copied().unwrap_or_default() * 2;
         let connect = async move {
-            let (client, connection) = config.connect(Connect(encryption)).await?;
+            let (client, connection) = config.connect(PgConnect(encryption)).await?;
             tokio::spawn(async move {
                 // The requests of the client return the error, too.
                 let _ = connection.await;
@@ -196,8 +196,8 @@ impl Session {
     }
 
     /// Sends staged rows to a `copy` statement.
-    pub(super) fn copy_in(&self, sql: String, rows: StagedRows) -> Result<(), StorageError> {
-        let (client, StagedRows { file, interrupt }) = (Arc::clone(&self.client), rows);
+    pub(super) fn copy_in(&self, sql: String, rows: PgStagedRows) -> Result<(), StorageError> {
+        let (client, PgStagedRows { file, interrupt }) = (Arc::clone(&self.client), rows);
         let copy = async move {
             let failed = |error| io_error(&error);
             let mut copy = Box::pin(client.copy_in::<_, Bytes>(&sql).await.map_err(failed)?);

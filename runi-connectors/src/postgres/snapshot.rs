@@ -5,8 +5,8 @@
 //! first is not enough, because `lock table` reaches neither materialized views nor the tables
 //! behind a function. So each reader validates the relations that its query actually locked.
 
-use super::Table;
-use super::session::{Session, io_error};
+use super::PgTableName;
+use super::session::{PgSession, io_error};
 use runi_io::{StaleSnapshot, StorageError};
 use std::io;
 use tokio_postgres::Client;
@@ -39,21 +39,21 @@ const REDEFINED_RELATIONS: &str = "
 
 /// A transaction whose view of the database other connections share. Dropping it ends the transaction.
 #[derive(Debug)]
-pub(super) struct Snapshot {
-    pub(super) session: Session,
+pub(super) struct PgSnapshot {
+    pub(super) session: PgSession,
     id: String,
     /// The statement with which the other connections get its lock, if it has one.
     lock: String,
 }
 
-impl Snapshot {
-    pub(super) fn take(session: Session) -> Result<Self, StorageError> {
+impl PgSnapshot {
+    pub(super) fn take(session: PgSession) -> Result<Self, StorageError> {
         session.execute("begin isolation level repeatable read read only")?;
         Self::export(session)
     }
 
     /// Locks the table first. A table that is rewritten after a snapshot was taken is empty in this snapshot.
-    pub(super) fn of_table(session: Session, table: &Table) -> Result<Self, StorageError> {
+    pub(super) fn of_table(session: PgSession, table: &PgTableName) -> Result<Self, StorageError> {
         session.execute(format!("begin isolation level repeatable read read only; lock table {table} in access share mode"))?;
         // They must not wait behind a statement that waits for this lock. The server would not see this deadlock, and nobody could use the table.
         Ok(Self {
@@ -66,7 +66,7 @@ impl Snapshot {
     ///
     /// # Errors
     /// [`StaleSnapshot`] if the snapshot cannot see the rows of `query`.
-    pub(super) fn import(&self, reader: &Session, query: &str) -> Result<(), StorageError> {
+    pub(super) fn import(&self, reader: &PgSession, query: &str) -> Result<(), StorageError> {
         reader.execute(format!(
             "begin isolation level repeatable read read only; set transaction snapshot '{}'; \
              set local max_parallel_workers_per_gather = 0; {} {query} limit 0",
@@ -78,7 +78,7 @@ impl Snapshot {
         validated.map_err(StorageError::io("read", reader.address()))
     }
 
-    fn export(session: Session) -> Result<Self, StorageError> {
+    fn export(session: PgSession) -> Result<Self, StorageError> {
         let rows = session.query("select pg_export_snapshot()", &[])?;
         let id = rows
             .first()

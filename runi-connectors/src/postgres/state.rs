@@ -1,20 +1,20 @@
-//! The schema `runi`: the log of loads, the positions of sinks, and the notes of intervals.
+//! The schema `runi`: the log of loads, the checkpoints of sinks, and the markers of intervals.
 //!
-//! Positions and notes refer to their table as `regclass`. So a new table with the name of a dropped one has none, and a dump keeps them.
+//! Positions and markers refer to their table as `regclass`. So a new table with the name of a dropped one has none, and a dump keeps them.
 
-use super::session::Session;
-use super::{Table, catalog};
+use super::session::PgSession;
+use super::{PgTableName, catalog};
 use runi_io::StorageError;
-use runi_io::sink::NewPosition;
+use runi_io::sink::NewCheckpoint;
 use serde::{Deserialize, Serialize};
 
 pub(super) const STATE: &str = "runi";
 
-/// The series in `positions` whose ID is the fingerprint of the key with which the keys of the rows are hashed.
+/// The writer ID in `positions` whose ID is the fingerprint of the key with which the keys of the rows are hashed.
 pub(super) const MASK_KEY: &str = "mask key";
 
 /// Creates the schema with its tables, unless they exist.
-pub(super) fn create(session: &Session, sink: &str) -> Result<(), StorageError> {
+pub(super) fn create(session: &PgSession, sink: &str) -> Result<(), StorageError> {
     if exists(session)? {
         return Ok(());
     }
@@ -37,55 +37,60 @@ pub(super) fn create(session: &Session, sink: &str) -> Result<(), StorageError> 
     })
 }
 
-fn exists(session: &Session) -> Result<bool, StorageError> {
+fn exists(session: &PgSession) -> Result<bool, StorageError> {
     catalog::exists(session, &format!("{STATE}.positions"))
 }
 
-/// The name of the batches of a sink, or of the notes at a table.
-pub(super) fn series(series: &str, part: &str) -> String {
-    blake3::hash(format!("{series}\0{part}").as_bytes())
+/// The name of the batches of a sink, or of the markers at a table.
+pub(super) fn writer_id(writer_id: &str, part: &str) -> String {
+    blake3::hash(format!("{writer_id}\0{part}").as_bytes())
         .to_hex()
         .to_string()
 }
 
-/// A position that a load stores.
+/// A checkpoint that a load stores.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Position {
-    series: String,
+pub(super) struct PgCheckpoint {
+    #[serde(rename = "series")]
+    writer_id: String,
     id: i64,
     hex: String,
 }
 
-impl Position {
-    pub(super) fn new(series: String, new: &NewPosition) -> Self {
+impl PgCheckpoint {
+    pub(super) fn new(writer_id: String, new: &NewCheckpoint) -> Self {
         Self {
-            series,
+            writer_id,
             id: new.id,
             hex: hex::encode(&new.bytes),
         }
     }
 
-    pub(super) fn store(&self, session: &Session, table: &Table) -> Result<(), StorageError> {
+    pub(super) fn store(
+        &self,
+        session: &PgSession,
+        table: &PgTableName,
+    ) -> Result<(), StorageError> {
         let table = table.to_string();
         session.query(
             format!("delete from {STATE}.positions where target = to_regclass($1) and series = $2"),
-            &[&table, &self.series],
+            &[&table, &self.writer_id],
         )?;
         let insert = format!(
             "insert into {STATE}.positions values (to_regclass($1), $2, {}, decode($3, 'hex'))",
             self.id
         );
         session
-            .query(insert, &[&table, &self.series, &self.hex])
+            .query(insert, &[&table, &self.writer_id, &self.hex])
             .map(drop)
     }
 }
 
-/// A column of the position of a sink: `id` or `position`.
-pub(super) fn position<T>(
-    session: &Session,
-    table: &Table,
-    series: &str,
+/// A column of the checkpoint of a sink: `id` or `checkpoint`.
+pub(super) fn checkpoint<T>(
+    session: &PgSession,
+    table: &PgTableName,
+    writer_id: &str,
     column: &str,
 ) -> Result<Option<T>, StorageError>
 where
@@ -97,7 +102,7 @@ where
     let query = format!(
         "select {column} from {STATE}.positions where target = to_regclass($1) and series = $2"
     );
-    let rows = session.query(query, &[&table.to_string(), series])?;
+    let rows = session.query(query, &[&table.to_string(), writer_id])?;
     rows.first()
         .map(|row| row.try_get(0))
         .transpose()
@@ -105,9 +110,9 @@ where
 }
 
 /// `target` is null if each interval has a table of its own.
-pub(super) fn notes(
-    session: &Session,
-    table: &Table,
+pub(super) fn markers(
+    session: &PgSession,
+    table: &PgTableName,
     of: &str,
 ) -> Result<Vec<String>, StorageError> {
     if !exists(session)? {
@@ -119,24 +124,24 @@ pub(super) fn notes(
             "select note from {STATE}.intervals where series = $2 and target is not distinct from to_regclass($1)"
         ),
     );
-    let rows = session.query(query, &[&table, &series(of, &table)])?;
+    let rows = session.query(query, &[&table, &writer_id(of, &table)])?;
     rows.iter()
         .map(|row| row.try_get(0))
         .collect::<Result<_, _>>()
         .map_err(|error| session.failed(&error))
 }
 
-pub(super) fn add_note(
-    session: &Session,
-    table: &Table,
+pub(super) fn add_marker(
+    session: &PgSession,
+    table: &PgTableName,
     of: &str,
-    note: &str,
+    marker: &str,
 ) -> Result<(), StorageError> {
     let table = table.to_string();
     let insert = format!(
         "insert into {STATE}.intervals values ($2, $3, to_regclass($1)) on conflict do nothing"
     );
     session
-        .query(insert, &[&table, &series(of, &table), note])
+        .query(insert, &[&table, &writer_id(of, &table), marker])
         .map(drop)
 }

@@ -17,10 +17,10 @@ const ROW: u8 = b'd';
 
 /// Opens connections. They are encrypted if there are settings for it.
 #[derive(Clone)]
-pub(super) struct Connect(pub(super) Option<MakeRustlsConnect>);
+pub(super) struct PgConnect(pub(super) Option<MakeRustlsConnect>);
 
-impl MakeTlsConnect<Socket> for Connect {
-    type Stream = Joined;
+impl MakeTlsConnect<Socket> for PgConnect {
+    type Stream = TlsConnection;
     type TlsConnect = ConnectOnce;
     type Error = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Error;
 
@@ -36,17 +36,17 @@ impl MakeTlsConnect<Socket> for Connect {
 pub(super) struct ConnectOnce(Option<<MakeRustlsConnect as MakeTlsConnect<Socket>>::TlsConnect>);
 
 impl TlsConnect<Socket> for ConnectOnce {
-    type Stream = Joined;
+    type Stream = TlsConnection;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Joined>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<TlsConnection>> + Send>>;
 
     fn connect(self, socket: Socket) -> Self::Future {
         Box::pin(async move {
             let stream: Box<dyn TlsStream + Send + Unpin> = match self.0 {
                 Some(tls) => Box::new(tls.connect(socket).await?),
-                None => Box::new(Plain(socket)),
+                None => Box::new(PlainConnection(socket)),
             };
-            Ok(Joined {
+            Ok(TlsConnection {
                 stream,
                 received: vec![0; SIZE],
                 filled: 0,
@@ -58,7 +58,7 @@ impl TlsConnect<Socket> for ConnectOnce {
     }
 }
 
-pub(super) struct Joined {
+pub(super) struct TlsConnection {
     stream: Box<dyn TlsStream + Send + Unpin>,
     received: Vec<u8>,
     /// The number of bytes in `received`.
@@ -70,7 +70,7 @@ pub(super) struct Joined {
     passed: usize,
 }
 
-impl Joined {
+impl TlsConnection {
     /// Moves all complete messages from `received` to `ready`.
     fn join(&mut self) {
         let (mut at, mut joined) = (0, None);
@@ -119,7 +119,7 @@ impl Joined {
     }
 }
 
-impl AsyncRead for Joined {
+impl AsyncRead for TlsConnection {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -146,7 +146,7 @@ impl AsyncRead for Joined {
     }
 }
 
-impl AsyncWrite for Joined {
+impl AsyncWrite for TlsConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -164,16 +164,16 @@ impl AsyncWrite for Joined {
     }
 }
 
-impl TlsStream for Joined {
+impl TlsStream for TlsConnection {
     fn channel_binding(&self) -> ChannelBinding {
         self.stream.channel_binding()
     }
 }
 
 /// A connection without encryption.
-struct Plain(Socket);
+struct PlainConnection(Socket);
 
-impl AsyncRead for Plain {
+impl AsyncRead for PlainConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -183,7 +183,7 @@ impl AsyncRead for Plain {
     }
 }
 
-impl AsyncWrite for Plain {
+impl AsyncWrite for PlainConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -201,7 +201,7 @@ impl AsyncWrite for Plain {
     }
 }
 
-impl TlsStream for Plain {
+impl TlsStream for PlainConnection {
     fn channel_binding(&self) -> ChannelBinding {
         ChannelBinding::none()
     }

@@ -1,52 +1,56 @@
 //! Connects PostgreSQL to the shared [two-phase commit](crate::common::transaction).
 
-use super::Databases;
-use super::load::Load;
-use super::session::{Session, StagedRows};
+use super::PgDatabases;
+use super::load::PgLoad;
+use super::session::{PgSession, PgStagedRows};
 use crate::common::staged;
 use crate::common::transaction::{TransactionDriver, TransactionKey};
 use runi_io::StorageError;
-use runi_io::sink::Ending;
+use runi_io::sink::CommitOutcome;
 use std::sync::Arc;
 
-impl TransactionDriver for Databases {
-    type Change = Load;
-    type Connection = Session;
+impl TransactionDriver for PgDatabases {
+    type Change = PgLoad;
+    type Connection = PgSession;
 
-    fn id(load: &Load) -> String {
+    fn id(load: &PgLoad) -> String {
         load.id.to_string()
     }
 
-    fn table(load: &Load) -> &str {
+    fn table(load: &PgLoad) -> &str {
         &load.address
     }
 
-    fn key(&self, load: &Load) -> Result<TransactionKey, StorageError> {
+    fn key(&self, load: &PgLoad) -> Result<TransactionKey, StorageError> {
         Ok(TransactionKey {
             database: load.connection.clone(),
             run: load.run.clone(),
         })
     }
 
-    fn begin(&self, load: &Load) -> Result<Session, StorageError> {
+    fn begin(&self, load: &PgLoad) -> Result<PgSession, StorageError> {
         let session = self.session(&load.connection, "write", &load.address)?;
         session.execute("begin")?;
         Ok(session)
     }
 
-    fn replay(&self, session: &mut Session, load: &Load) -> Result<Ending, StorageError> {
+    fn replay(
+        &self,
+        session: &mut PgSession,
+        load: &PgLoad,
+    ) -> Result<CommitOutcome, StorageError> {
         load.apply(&session.about(&load.address), || {
             let file = staged::unchanged(&self.root, &load.file, &load.digest)
                 .map_err(StorageError::io("read", &load.file))?;
             // Phase two only rolls forward, so no signal stops it.
-            Ok(file.map(|file| StagedRows {
+            Ok(file.map(|file| PgStagedRows {
                 file,
                 interrupt: Arc::default(),
             }))
         })
     }
 
-    fn commit(session: Session, _: &Load) -> Result<(), StorageError> {
+    fn commit(session: PgSession, _: &PgLoad) -> Result<(), StorageError> {
         session.commit()
     }
 }

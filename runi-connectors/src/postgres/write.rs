@@ -1,44 +1,44 @@
 //! Stages the rows of a sink in a file of the workspace, from which a transaction copies them later.
 
-use super::claim::Claim;
-use super::columns::{self, ColumnError, StagedColumn};
-use super::load::Load;
-use super::session::{Session, StagedRows};
-use super::{Databases, Table, catalog, state};
+use super::columns::{self, ColumnError, PgStagedColumn};
+use super::load::PgLoad;
+use super::output_lock::PgTableLock;
+use super::session::{PgSession, PgStagedRows};
+use super::{PgDatabases, PgTableName, catalog, state};
 use crate::common::staged;
 use crate::common::transaction::{RunTransaction, TransactionDriver, refusal};
 use arrow::datatypes::{Fields, Schema};
 use runi_io::StorageError;
-use runi_io::sink::{Batch, Published, Sink, SinkSpec};
+use runi_io::sink::{BatchIdentity, CommittedOutput, SinkSpec, SinkWriter};
 use runi_model::sql::quote_name;
 use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-struct Stage {
-    databases: Arc<Databases>,
-    load: Load,
+struct PgStagedLoad {
+    databases: Arc<PgDatabases>,
+    load: PgLoad,
     interrupt: Arc<AtomicBool>,
     /// It has the changes of the load after they are prepared. The server undoes them when its last sink is dropped without a commit.
-    transaction: Option<Arc<RunTransaction<Session>>>,
-    claim: Claim,
+    transaction: Option<Arc<RunTransaction<PgSession>>>,
+    output_lock: PgTableLock,
 }
 
-/// Claims a table, and checks that it can take the rows.
+/// Locks a table, and checks that it can take the rows.
 pub(super) fn open(
     spec: &SinkSpec<'_>,
     connection: &str,
-    table: Table,
-    databases: &Arc<Databases>,
-) -> Result<Box<dyn Sink<Load>>, StorageError> {
+    table: PgTableName,
+    databases: &Arc<PgDatabases>,
+) -> Result<Box<dyn SinkWriter<PgLoad>>, StorageError> {
     let address = spec.location.path.as_str();
     let refused = |error: ColumnError| StorageError::sink(spec.name, error.to_string());
-    let claim = Claim::take(databases, connection, address, &table)?;
-    state::create(&claim.session, spec.name)?;
+    let output_lock = PgTableLock::take(databases, connection, address, &table)?;
+    state::create(&output_lock.session, spec.name)?;
 
-    let target = catalog::find(&claim.session, &table)?;
+    let target = catalog::find(&output_lock.session, &table)?;
     if target.is_none()
-        && claim
+        && output_lock
             .session
             .query(
                 "select 1 from pg_namespace where nspname = $1",
@@ -60,14 +60,14 @@ pub(super) fn open(
         .schema
         .fields()
         .iter()
-        .map(|field| StagedColumn::new(field, target.as_ref()))
+        .map(|field| PgStagedColumn::new(field, target.as_ref()))
         .collect::<Result<Vec<_>, _>>()
         .map_err(refused)?;
     columns::compare(&columns, target.as_ref()).map_err(refused)?;
     if let Some(target) = &target {
         if let Err(error) =
             spec.check_new_columns(|name| target.columns.iter().any(|column| column.name == name))
-            && !claim
+            && !output_lock
                 .session
                 .query(format!("select 1 from {table} limit 1"), &[])?
                 .is_empty()
@@ -87,14 +87,14 @@ pub(super) fn open(
         ..spec.clone()
     };
     let (writer, directory, file) = staged::create(&staged_spec, &databases.root)?;
-    let load = Load::new(spec, connection, table, columns, file);
+    let load = PgLoad::new(spec, connection, table, columns, file);
     let (databases, interrupt) = (Arc::clone(databases), Arc::clone(&spec.interrupt));
-    let mut stage = Stage {
+    let mut stage = PgStagedLoad {
         databases,
         load,
         interrupt,
         transaction: None,
-        claim,
+        output_lock,
     };
     Ok(staged::sink(
         writer,
@@ -104,29 +104,33 @@ pub(super) fn open(
     ))
 }
 
-impl Stage {
-    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<Load, StorageError> {
-        let Stage {
+impl PgStagedLoad {
+    fn prepare(
+        &mut self,
+        written: &CommittedOutput,
+        batch: &BatchIdentity,
+    ) -> Result<PgLoad, StorageError> {
+        let PgStagedLoad {
             databases,
             load,
             interrupt,
             transaction,
-            claim,
+            output_lock,
         } = self;
         (load.rows, load.digest) = (written.rows, written.digest.clone());
-        claim.check()?;
+        output_lock.check()?;
 
         let mut prepared = load.clone();
         let rows = || {
             let file = runi_state::path_without_links(&databases.root, &load.file)
                 .and_then(File::open)
                 .map_err(StorageError::io("read", &load.file))?;
-            Ok(Some(StagedRows {
+            Ok(Some(PgStagedRows {
                 file,
                 interrupt: Arc::clone(interrupt),
             }))
         };
-        let apply = |session: &mut Session| {
+        let apply = |session: &mut PgSession| {
             let session = session.about(&load.address);
             prepared
                 .compare(&session, batch)

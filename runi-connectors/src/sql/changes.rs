@@ -1,7 +1,7 @@
 //! Brings staged rows into their table. They are copied to a temporary table with their own types, and statements take them from there.
 
 use super::session::{
-    LOAD, Relation, Session, StagedColumn, StagedRows, Values, has_row, list, refused,
+    ColumnDomain, LOAD, SqlRelation, SqlSession, StagedColumn, StagedRows, has_row, list, refused,
 };
 use crate::common::transaction::cascade_refusal;
 use runi_model::ir::{TableName, WriteMode};
@@ -19,15 +19,15 @@ const DELETED: &str = "_runi_deleted";
 
 /// What a sink writes, and how.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Changes {
+pub(super) struct SqlChanges {
     pub(super) columns: Vec<Column>,
     pub(super) mode: WriteMode,
     pub(super) key_is_unique: bool,
 }
 
-impl Changes {
+impl SqlChanges {
     /// Checks that a table can take rows with these columns.
-    pub(super) fn check(&self, target: &Relation) -> io::Result<()> {
+    pub(super) fn check(&self, target: &SqlRelation) -> io::Result<()> {
         if let Some(why) = target.is_read_only {
             return Err(refused(why));
         }
@@ -53,7 +53,7 @@ impl Changes {
                 }
                 Some(DataType::Timestamp {
                     zone: Some(zone), ..
-                }) if zone != "UTC" && column.values == Values::LocalTimes => format!(
+                }) if zone != "UTC" && column.values == ColumnDomain::LocalTimes => format!(
                     "the column `{name}` has no time zone, so it would not keep times in `{zone}`; write them in UTC or without a zone, or \
                      let Runi create the column"
                 ),
@@ -65,11 +65,11 @@ impl Changes {
     }
 
     /// Checks that no other table loses its rows when those of this one are deleted and added again.
-    pub(super) fn check_followers(
+    pub(super) fn check_cascading_tables(
         &self,
-        session: &mut dyn Session,
+        session: &mut dyn SqlSession,
         table: &TableName,
-        target: &Relation,
+        target: &SqlRelation,
     ) -> io::Result<()> {
         if self.mode == WriteMode::Append || self.is_in_place(target) {
             return Ok(());
@@ -78,16 +78,16 @@ impl Changes {
     }
 
     /// Whether an `update` changes the rows that the table has already.
-    fn is_in_place(&self, target: &Relation) -> bool {
+    fn is_in_place(&self, target: &SqlRelation) -> bool {
         self.key_is_unique && target.is_unique(self.mode.key())
     }
 
     /// The statements that create the table, or the columns that it lacks.
     pub(super) fn definitions(
         &self,
-        session: &dyn Session,
+        session: &dyn SqlSession,
         table: &str,
-        target: Option<&Relation>,
+        target: Option<&SqlRelation>,
     ) -> Vec<String> {
         let key = self.mode.key();
         let definition = |column: &Column| {
@@ -140,9 +140,9 @@ impl Changes {
     /// Changes the rows of a table that has all columns. `load` is the number of the load.
     pub(super) fn make(
         &self,
-        session: &mut dyn Session,
+        session: &mut dyn SqlSession,
         table: &str,
-        target: &Relation,
+        target: &SqlRelation,
         rows: &StagedRows<'_>,
         load: i64,
     ) -> io::Result<()> {
@@ -175,9 +175,9 @@ impl Changes {
     /// Checks that the column of the table keeps all values. The systems would round many of them without an error.
     fn check_values(
         &self,
-        session: &mut dyn Session,
+        session: &mut dyn SqlSession,
         table: &str,
-        target: &Relation,
+        target: &SqlRelation,
         own: &Column,
     ) -> io::Result<()> {
         let Some(column) = target.column(&own.name) else {
@@ -227,7 +227,7 @@ impl Changes {
                 "the table would round or shorten a value; change the type of its column, or cast the value",
             )
         };
-        if matches!(own.ty, DataType::Decimal { .. }) && column.values == Values::Mixed {
+        if matches!(own.ty, DataType::Decimal { .. }) && column.values == ColumnDomain::Mixed {
             // A wide decimal is a text here, which differs from a number with the same value.
             session.query(
                 &format!("select {name}, _runi_sent from {changed}"),
@@ -252,12 +252,12 @@ impl Changes {
         )
     }
 
-    /// What brings the rows of [`Session::rows`] into the table.
+    /// What brings the rows of [`SqlSession::rows`] into the table.
     fn statements(
         &self,
-        session: &dyn Session,
+        session: &dyn SqlSession,
         table: &str,
-        target: &Relation,
+        target: &SqlRelation,
         load: i64,
     ) -> Vec<String> {
         let names: Vec<String> = self
@@ -356,8 +356,8 @@ impl Changes {
 }
 
 /// Rejects a delete-and-insert that a foreign key would propagate to other rows.
-pub(super) fn check_cascades(session: &mut dyn Session, table: &TableName) -> io::Result<()> {
-    match session.follower(table)? {
+pub(super) fn check_cascades(session: &mut dyn SqlSession, table: &TableName) -> io::Result<()> {
+    match session.cascading_table(table)? {
         Some(referencing) => Err(refused(cascade_refusal(&referencing))),
         None => Ok(()),
     }

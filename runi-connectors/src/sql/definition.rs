@@ -1,20 +1,23 @@
 //! The definitions of existing tables, from which contracts can be made.
 
-use super::session::{Access, LOAD, Relation};
-use super::site::Address;
-use super::{Databases, spelling};
+use super::session::{LOAD, SessionAccess, SqlRelation};
+use super::site::TableAddress;
+use super::{SqlConnector, spelling};
 use runi_io::StorageError;
-use runi_model::ir::{Location, System, TableName};
+use runi_model::ir::{DataLocation, DatabaseSystem, TableName};
 use std::collections::BTreeMap;
 use std::io;
 
-impl Databases {
+impl SqlConnector {
     /// For each table in the database of `any`, the SQL that would create its columns and keys. The table of `any` need not exist.
     ///
     /// # Errors
     /// When the database cannot be read.
-    pub fn definitions(&self, any: &Location) -> Result<BTreeMap<TableName, String>, StorageError> {
-        let mut address = Address::of(any)?;
+    pub fn definitions(
+        &self,
+        any: &DataLocation,
+    ) -> Result<BTreeMap<TableName, String>, StorageError> {
+        let mut address = TableAddress::of(any)?;
         address
             .shown
             .truncate(address.shown.rfind('/').unwrap_or_default());
@@ -22,7 +25,7 @@ impl Databases {
             .0
             .existing(&address)?
             .ok_or_else(|| address.failed("read")(io::ErrorKind::NotFound.into()))?;
-        let mut session = self.0.connect(&site, Access::Read)?;
+        let mut session = self.0.connect(&site, SessionAccess::Read)?;
 
         let mut read =
             || {
@@ -41,8 +44,12 @@ impl Databases {
     }
 }
 
-fn definition(system: System, table: &TableName, relation: &Relation) -> String {
-    let quote = if system == System::MySql { "`" } else { "\"" };
+fn definition(system: DatabaseSystem, table: &TableName, relation: &SqlRelation) -> String {
+    let quote = if system == DatabaseSystem::MySql {
+        "`"
+    } else {
+        "\""
+    };
     let name = |name: &String| {
         format!(
             "{quote}{}{quote}",

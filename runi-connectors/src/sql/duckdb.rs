@@ -4,8 +4,8 @@
 //! its own. The file is attached to an empty database, so that its macros cannot replace functions.
 
 use super::session::{
-    Access, Column, DUPLICATE, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values,
-    create_rows, refused, texts,
+    ColumnDomain, DUPLICATE, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation,
+    SqlSession, StagedColumn, StagedRows, create_rows, refused, texts,
 };
 use super::site::JOURNALS;
 use super::values;
@@ -32,7 +32,7 @@ const STAGED: &str = "staged.parquet";
 const DONE: &str = "runi:done";
 
 #[derive(Debug)]
-pub(super) struct DuckDb {
+pub(super) struct DuckDbSession {
     program: Child,
     output: BufReader<ChildStdout>,
     /// Only this user can read it.
@@ -40,7 +40,7 @@ pub(super) struct DuckDb {
     _parent: TempDirectory,
 }
 
-impl DuckDb {
+impl DuckDbSession {
     /// Starts the program. `root` is the workspace, and `shown` the address of the table.
     pub(super) fn start(root: &Path, shown: &str) -> Result<Self, StorageError> {
         let parent = TempDirectory::create(root)?;
@@ -87,7 +87,7 @@ impl DuckDb {
     }
 
     /// Opens the database as `db`, and starts a transaction.
-    pub(super) fn attach(mut self, path: &Path, access: Access) -> io::Result<Self> {
+    pub(super) fn attach(mut self, path: &Path, access: SessionAccess) -> io::Result<Self> {
         let text = |path: &Path| {
             path.to_str()
                 .map(str::to_owned)
@@ -124,7 +124,7 @@ impl DuckDb {
         self.execute(&settings.map(|setting| format!("set {setting}")).join("; "))
             .map_err(old)?;
 
-        let mode = if access == Access::Read {
+        let mode = if access == SessionAccess::Read {
             ", read_only"
         } else {
             ""
@@ -184,7 +184,7 @@ impl DuckDb {
     }
 }
 
-impl Drop for DuckDb {
+impl Drop for DuckDbSession {
     fn drop(&mut self) {
         if let Err(error) = self.end() {
             tracing::debug!(%error, "cannot wait for the end of `duckdb`");
@@ -205,7 +205,7 @@ fn about(table: &TableName, name: &str) -> String {
     )
 }
 
-impl Session for DuckDb {
+impl SqlSession for DuckDbSession {
     fn execute(&mut self, sql: &str) -> io::Result<()> {
         // The program would take a line that starts with a dot as a command, such as `.shell`.
         if sql.contains(char::is_control) {
@@ -228,7 +228,7 @@ impl Session for DuckDb {
         Err(self.error())
     }
 
-    fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
+    fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
         self.execute(&format!("copy ({sql}) to '{RESULT}' (format parquet)"))?;
         let path = self.directory.join(RESULT);
         values::each_batch(&path, |batch| {
@@ -278,7 +278,7 @@ impl Session for DuckDb {
             .collect())
     }
 
-    fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
+    fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>> {
         let (of_table, of_view) = (about(table, "table_name"), about(table, "view_name"));
         let query = format!(
             "select 'table' from duckdb_tables() where {of_table} union all select 'view' from duckdb_views() where {of_view}"
@@ -292,18 +292,18 @@ impl Session for DuckDb {
             ));
         }
 
-        let mut relation = Relation::default();
+        let mut relation = SqlRelation::default();
         let query = format!(
             "select column_name, data_type, not is_nullable, column_default is not null from duckdb_columns() where {of_table} order by column_index"
         );
         for [name, declared, required, default] in texts(self, &query)? {
             let ty = declared.to_ascii_lowercase();
             let values = match ty.trim_start_matches('u') {
-                "tinyint" | "smallint" | "integer" | "bigint" => Values::Integers,
-                "date" => Values::Dates,
-                "timestamp" => Values::LocalTimes,
-                "timestamp with time zone" => Values::Instants,
-                _ => Values::Other,
+                "tinyint" | "smallint" | "integer" | "bigint" => ColumnDomain::Integers,
+                "date" => ColumnDomain::Dates,
+                "timestamp" => ColumnDomain::LocalTimes,
+                "timestamp with time zone" => ColumnDomain::Instants,
+                _ => ColumnDomain::Other,
             };
             // A `boolean` and a `time` would not accept their texts.
             let declared = if ty == "bit" || ty == "time with time zone" {
@@ -312,14 +312,14 @@ impl Session for DuckDb {
                 declared
             };
             let (is_required, has_default) = (required == "true", default == "true");
-            relation.columns.push(Column {
+            relation.columns.push(RelationColumn {
                 name,
                 ty,
                 declared,
                 values,
                 is_required,
                 has_default,
-                ..Column::default()
+                ..RelationColumn::default()
             });
         }
 
@@ -394,7 +394,7 @@ impl Session for DuckDb {
         .to_owned()
     }
 
-    fn selected(&self, column: &Column) -> io::Result<String> {
+    fn selected(&self, column: &RelationColumn) -> io::Result<String> {
         let (name, ty) = (quote_name(&column.name), &column.ty);
         let is_nested = ty.ends_with(']') || ty.starts_with("struct(") || ty.starts_with("map(");
         if is_nested
@@ -415,7 +415,7 @@ impl Session for DuckDb {
         })
     }
 
-    fn equal(&self, column: &Column, left: &str, right: &str) -> String {
+    fn equal(&self, column: &RelationColumn, left: &str, right: &str) -> String {
         if column.ty == "varchar" {
             format!("encode({left}) = encode({right}::varchar)")
         } else {
@@ -423,7 +423,7 @@ impl Session for DuckDb {
         }
     }
 
-    fn fingerprint(&self, columns: &[&Column]) -> String {
+    fn fingerprint(&self, columns: &[&RelationColumn]) -> String {
         let parts: Vec<String> = columns
             .iter()
             .map(|column| {

@@ -1,14 +1,14 @@
 //! Deletes the rows of a person. Runi decides which they are, and names them by a fingerprint, so that no value gets into the log of a server.
 
-use super::claim::Claim;
-use super::session::{Access, Column, LOAD, Session, refused};
-use super::site::Address;
-use super::state::{self, State};
-use super::{Shared, read, spelling};
+use super::output_lock::SqlTableLock;
+use super::session::{LOAD, RelationColumn, SessionAccess, SqlSession, refused};
+use super::site::TableAddress;
+use super::state::{self, SqlTableState};
+use super::{SqlConnectorState, read, spelling};
 use arrow::array::{ArrayBuilder, ArrayRef, RecordBatch, StringBuilder};
 use runi_io::StorageError;
-use runi_io::connector::{ErasureFilter, Found};
-use runi_model::ir::System;
+use runi_io::connector::{ErasureFilter, ErasureMatches};
+use runi_model::ir::DatabaseSystem;
 use runi_model::sql::literal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,19 +20,19 @@ const BATCH_ROWS: usize = 8192;
 const FINGERPRINTS: usize = 1000;
 
 /// Where the values of deleted rows may still be, for the report of an erasure.
-pub(crate) fn what_remains(system: System) -> &'static str {
+pub(crate) fn what_remains(system: DatabaseSystem) -> &'static str {
     match system {
-        System::MySql => {
+        DatabaseSystem::MySql => {
             "the server keeps deleted rows on its disk until `optimize table`, and in its binary log"
         }
-        System::Snowflake => {
+        DatabaseSystem::Snowflake => {
             "Time Travel and then Fail-safe keep deleted rows for their periods, and each clone of the table has its own rows; rows that a \
              policy hides or masks for the role were not found"
         }
-        System::Sqlite => {
+        DatabaseSystem::Sqlite => {
             "the rows were overwritten in the file; its write-ahead log keeps them while another program has it open"
         }
-        System::DuckDb => {
+        DatabaseSystem::DuckDb => {
             "the file keeps deleted rows in its blocks; to remove them, copy it with `copy from database` and delete the old one"
         }
         _ => "the database may keep deleted rows in its logs and backups",
@@ -40,21 +40,21 @@ pub(crate) fn what_remains(system: System) -> &'static str {
 }
 
 pub(super) fn erase(
-    shared: &Shared,
-    address: &Address,
+    shared: &SqlConnectorState,
+    address: &TableAddress,
     filter: &mut dyn ErasureFilter,
     is_preview: bool,
-) -> Result<Found, StorageError> {
+) -> Result<ErasureMatches, StorageError> {
     let Some(site) = shared.existing(address)? else {
-        return Ok(Found::default());
+        return Ok(ErasureMatches::default());
     };
     let (site, access, action) = if is_preview {
-        (site, Access::Read, "read")
+        (site, SessionAccess::Read, "read")
     } else {
-        (shared.writable(address)?, Access::Write, "write")
+        (shared.writable(address)?, SessionAccess::Write, "write")
     };
-    let _claim = (!is_preview)
-        .then(|| Claim::take(shared, &site, address))
+    let _output_lock = (!is_preview)
+        .then(|| SqlTableLock::take(shared, &site, address))
         .transpose()?;
 
     let mut session = shared.connect(&site, access)?;
@@ -69,24 +69,24 @@ pub(super) fn erase(
 }
 
 fn search_and_delete(
-    session: &mut dyn Session,
-    address: &Address,
+    session: &mut dyn SqlSession,
+    address: &TableAddress,
     filter: &mut dyn ErasureFilter,
     is_preview: bool,
-) -> io::Result<Found> {
+) -> io::Result<ErasureMatches> {
     let Some(relation) = session.describe(&address.table)? else {
-        return Ok(Found::default());
+        return Ok(ErasureMatches::default());
     };
 
     let names = spelling::fields(address.system, &relation, &filter.columns());
-    let (columns, names): (Vec<&Column>, Vec<String>) = relation
+    let (columns, names): (Vec<&RelationColumn>, Vec<String>) = relation
         .columns
         .iter()
         .zip(names)
         .filter(|(_, name)| filter.needs(name))
         .unzip();
     if columns.is_empty() {
-        return Ok(Found::default());
+        return Ok(ErasureMatches::default());
     }
 
     let (table, fingerprint) = (session.name(&address.table), session.fingerprint(&columns));
@@ -101,11 +101,11 @@ fn search_and_delete(
     let cells = std::iter::repeat_with(StringBuilder::new)
         .take(names.len() + 2)
         .collect();
-    let mut search = Search {
+    let mut search = ErasureScan {
         filter,
         names,
         cells,
-        found: Found::default(),
+        found: ErasureMatches::default(),
         fingerprints: BTreeSet::new(),
         loads: BTreeMap::new(),
     };
@@ -116,7 +116,7 @@ fn search_and_delete(
         ),
         &mut |row| search.add(row),
     )?;
-    search.sift()?;
+    search.match_rows()?;
     if is_preview || search.fingerprints.is_empty() {
         return Ok(search.found);
     }
@@ -132,30 +132,30 @@ fn search_and_delete(
     }
 
     if state::exists(session, address)? {
-        let state = State::of(session, address);
+        let state = SqlTableState::of(session, address);
         search
             .loads
             .into_iter()
             .try_for_each(|(load, rows)| state.erased(session, load, rows))?;
-        state.note_rows(session)?;
+        state.record_rows(session)?;
     }
     session.commit()?;
     Ok(search.found)
 }
 
-struct Search<'a> {
+struct ErasureScan<'a> {
     filter: &'a mut dyn ErasureFilter,
     names: Vec<String>,
     /// The fingerprints and the loads of the rows that wait for the filter, and then the columns with the `names`.
     cells: Vec<StringBuilder>,
-    found: Found,
+    found: ErasureMatches,
     /// Those of the person's rows, as literals.
     fingerprints: BTreeSet<String>,
     /// How many of these rows each load has added.
     loads: BTreeMap<i64, usize>,
 }
 
-impl Search<'_> {
+impl ErasureScan<'_> {
     fn add(&mut self, row: &[Option<&[u8]>]) -> io::Result<()> {
         self.cells
             .iter_mut()
@@ -166,13 +166,13 @@ impl Search<'_> {
             .first()
             .is_some_and(|column| column.len() >= BATCH_ROWS)
         {
-            self.sift()
+            self.match_rows()
         } else {
             Ok(())
         }
     }
 
-    fn sift(&mut self) -> io::Result<()> {
+    fn match_rows(&mut self) -> io::Result<()> {
         let cells: Vec<_> = self.cells.iter_mut().map(StringBuilder::finish).collect();
         let [fingerprints, loads, columns @ ..] = cells.as_slice() else {
             return Ok(());
@@ -185,7 +185,7 @@ impl Search<'_> {
         let batch = RecordBatch::try_from_iter(columns).map_err(io::Error::other)?;
         for row in self
             .found
-            .count(self.filter.sift(&batch).map_err(io::Error::other)?)
+            .count(self.filter.match_rows(&batch).map_err(io::Error::other)?)
             .set_indices()
         {
             self.fingerprints.insert(literal(fingerprints.value(row)));

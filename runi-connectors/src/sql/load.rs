@@ -3,14 +3,16 @@
 //! The transaction also adds a row to the log of loads. So whoever publishes again finds out that it is done, and the next run, what the table
 //! has already.
 
-use super::changes::{Changes, check_cascades};
-use super::session::{LOAD, Relation, Session, StagedRows, has_row, number, refused};
-use super::site::Address;
-use super::state::{self, INHERITED, Logged, MASK_KEY, Position, State};
+use super::changes::{SqlChanges, check_cascades};
+use super::session::{LOAD, SqlRelation, SqlSession, StagedRows, has_row, number, refused};
+use super::site::TableAddress;
+use super::state::{self, INHERITED, LoggedLoad, MASK_KEY, SqlCheckpoint, SqlTableState};
 use crate::common::staged;
 use runi_io::LATER;
-use runi_io::sink::{Batch, Decision, Ending, LastBatch, NO_POSITION, SinkSpec, TableState};
-use runi_model::ir::{Location, WriteMode};
+use runi_io::sink::{
+    BatchDecision, BatchIdentity, CommitOutcome, LastBatch, NO_CHECKPOINT, SinkSpec, TableState,
+};
+use runi_model::ir::{DataLocation, WriteMode};
 use runi_model::record::{BatchRecord, NotWritten};
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
@@ -20,41 +22,43 @@ use uuid::Uuid;
 
 /// What a publish needs. It has no statements, because the table may change until a killed run is completed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Load {
+pub struct SqlLoad {
     pub(super) id: String,
-    pub(super) location: Location,
+    pub(super) location: DataLocation,
     pub(super) sink: String,
     pub(super) run: String,
     /// The file with the staged rows. The path starts at the workspace, which may be moved.
     file: String,
     pub(super) digest: String,
     pub(super) rows: u64,
-    changes: Changes,
+    changes: SqlChanges,
     #[serde(skip)]
     again: bool,
-    found: Found,
+    found: LoadFindings,
 }
 
 /// What a load has found out when it was prepared.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Found {
+struct LoadFindings {
     /// Whether the table did not exist.
     is_new: bool,
     /// Whether the table has these rows already.
     is_unchanged: bool,
-    series: String,
+    #[serde(rename = "series")]
+    writer_id: String,
     identity: Option<BatchRecord>,
     /// The number of the last load of the table before this one.
     before: i64,
-    /// The number of the last load of the same series.
-    before_in_series: Option<i64>,
+    /// The number of the last load of the same writer.
+    #[serde(rename = "before_in_series")]
+    previous_of_writer: Option<i64>,
     /// Whether the rows of that load are removed, although the sink adds rows.
     replaces: bool,
-    positions: Vec<Position>,
+    positions: Vec<SqlCheckpoint>,
 }
 
-impl Load {
-    pub(super) fn new(spec: &SinkSpec<'_>, changes: Changes, file: String) -> Self {
+impl SqlLoad {
+    pub(super) fn new(spec: &SinkSpec<'_>, changes: SqlChanges, file: String) -> Self {
         Self {
             id: Uuid::now_v7().to_string(),
             location: spec.location.clone(),
@@ -65,23 +69,23 @@ impl Load {
             rows: 0,
             changes,
             again: spec.again,
-            found: Found::default(),
+            found: LoadFindings::default(),
         }
     }
 
     /// Compares the batch with the last one of this sink, and changes the table. `root` is the workspace.
     pub(super) fn prepare(
         &mut self,
-        table: &mut Table<'_>,
-        batch: &Batch,
+        table: &mut LockedTable<'_>,
+        batch: &BatchIdentity,
         root: &Path,
         interrupt: &AtomicBool,
-    ) -> io::Result<Ending> {
+    ) -> io::Result<CommitOutcome> {
         self.found.is_new = table.found.is_none();
         let target = table.shape(&self.changes)?;
         self.compare(table, batch)?;
         if self.found.is_unchanged {
-            return Ok(Ending::NotWritten(NotWritten::Unchanged));
+            return Ok(CommitOutcome::NotWritten(NotWritten::Unchanged));
         }
         self.apply(
             table,
@@ -93,21 +97,25 @@ impl Load {
         )
     }
 
-    /// Changes the table after the transaction of [`Load::prepare`] was lost, unless it was committed.
-    pub(super) fn repeat(&self, table: &mut Table<'_>, root: &Path) -> io::Result<Ending> {
+    /// Changes the table after the transaction of [`SqlLoad::prepare`] was lost, unless it was committed.
+    pub(super) fn repeat(
+        &self,
+        table: &mut LockedTable<'_>,
+        root: &Path,
+    ) -> io::Result<CommitOutcome> {
         let found = &self.found;
         if found.is_unchanged {
-            return Ok(Ending::NotWritten(NotWritten::Unchanged));
+            return Ok(CommitOutcome::NotWritten(NotWritten::Unchanged));
         }
         if table
             .state
             .has_load(table.session, &self.id, found.before)?
         {
-            return Ok(Ending::Published);
+            return Ok(CommitOutcome::Published);
         }
 
         if staged::unchanged(root, &self.file, &self.digest)?.is_none() {
-            return Ok(Ending::NotWritten(NotWritten::Deleted));
+            return Ok(CommitOutcome::NotWritten(NotWritten::Deleted));
         }
         if table.found.is_none() && !found.is_new {
             return Err(refused("somebody else removed it while the run published"));
@@ -117,9 +125,9 @@ impl Load {
         // Another machine may have run the same scenario since this one was killed.
         let is_overtaken = table
             .state
-            .last_of(table.session, &found.series)?
+            .last_of(table.session, &found.writer_id)?
             .map(|last| last.number)
-            != found.before_in_series;
+            != found.previous_of_writer;
         let only_adds = self.changes.mode == WriteMode::Append && !found.replaces;
         if is_overtaken || !only_adds && table.state.last_number(table.session)? != found.before {
             return Err(refused("somebody else changed it while the run published"));
@@ -136,9 +144,9 @@ impl Load {
         )
     }
 
-    fn compare(&mut self, table: &mut Table<'_>, batch: &Batch) -> io::Result<()> {
+    fn compare(&mut self, table: &mut LockedTable<'_>, batch: &BatchIdentity) -> io::Result<()> {
         let (
-            Table {
+            LockedTable {
                 session,
                 state,
                 name,
@@ -150,8 +158,8 @@ impl Load {
         let session = &mut **session;
 
         // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
-        found.series = state::series(
-            &batch.series,
+        found.writer_id = state::writer_id(
+            &batch.writer_id,
             if batch.identity.is_some() {
                 "batches"
             } else {
@@ -161,42 +169,42 @@ impl Load {
         found.identity.clone_from(&batch.identity);
         found.before = state.last_number(session)?;
 
-        let positions = state::series(&batch.series, "");
-        let position = if batch.position.is_some() {
-            state.position_id(session, &positions)?
+        let positions = state::writer_id(&batch.writer_id, "");
+        let checkpoint = if batch.checkpoint.is_some() {
+            state.checkpoint_id(session, &positions)?
         } else {
             None
         };
         found.positions.extend(
             batch
-                .new_position()
-                .map(|new| Position::new(positions, new.id, &new.bytes)),
+                .new_checkpoint()
+                .map(|new| SqlCheckpoint::new(positions, new.id, &new.bytes)),
         );
         if let Some(id) = batch.mask_keys.get(sink) {
             batch
-                .check_mask_key(sink, state.position_id(session, MASK_KEY)?)
+                .check_mask_key(sink, state.checkpoint_id(session, MASK_KEY)?)
                 .map_err(refused)?;
             found
                 .positions
-                .push(Position::new(MASK_KEY.to_owned(), *id, &[]));
+                .push(SqlCheckpoint::new(MASK_KEY.to_owned(), *id, &[]));
         }
 
-        let last = state.last_of(session, &found.series)?;
+        let last = state.last_of(session, &found.writer_id)?;
         if last.is_none()
             && self.changes.mode == WriteMode::Append
             && !self.again
-            && let Some(inherited) = state.last_inherited(session, &found.series)?
+            && let Some(inherited) = state.last_inherited(session, &found.writer_id)?
         {
             batch
                 .check_inherited(
                     sink,
                     inherited.identity.map(|identity| identity.inputs),
-                    position,
+                    checkpoint,
                 )
                 .map_err(refused)?;
         }
 
-        found.before_in_series = last.as_ref().map(|last| last.number);
+        found.previous_of_writer = last.as_ref().map(|last| last.number);
         let has_rows = has_row(session, name)?;
         let last = last.filter(|last| has_rows || last.rows == 0);
         let compared = last.as_ref().map(|last| {
@@ -215,7 +223,7 @@ impl Load {
         // The table has got its new columns already.
         let stored = TableState {
             last: compared,
-            position: position.unwrap_or(NO_POSITION),
+            checkpoint: checkpoint.unwrap_or(NO_CHECKPOINT),
             has_rows,
             lacks_columns: false,
         };
@@ -223,8 +231,8 @@ impl Load {
             .decide(sink, &self.changes.mode, self.again, stored)
             .map_err(refused)?;
         (found.is_unchanged, found.replaces) = (
-            decision == Decision::Skip,
-            decision == Decision::ReplaceLast,
+            decision == BatchDecision::Skip,
+            decision == BatchDecision::ReplaceLast,
         );
 
         if let Some(last) = last.filter(|_| found.replaces && !self.again)
@@ -243,12 +251,12 @@ impl Load {
 
     fn apply(
         &self,
-        table: &mut Table<'_>,
-        target: &Relation,
+        table: &mut LockedTable<'_>,
+        target: &SqlRelation,
         rows: &StagedRows<'_>,
-    ) -> io::Result<Ending> {
+    ) -> io::Result<CommitOutcome> {
         let (
-            Table {
+            LockedTable {
                 session,
                 state,
                 name,
@@ -258,7 +266,7 @@ impl Load {
             found,
         ) = (table, &self.found);
         let session = &mut **session;
-        if let Some(earlier) = found.before_in_series.filter(|_| found.replaces) {
+        if let Some(earlier) = found.previous_of_writer.filter(|_| found.replaces) {
             let replaced = format!("{name} where {LOAD} = {earlier}");
             if has_row(session, &replaced)? {
                 check_cascades(session, &address.table)?;
@@ -275,7 +283,7 @@ impl Load {
             last = inherited.max(0);
             state.store(
                 session,
-                &Position::new(INHERITED.to_owned(), inherited, &[]),
+                &SqlCheckpoint::new(INHERITED.to_owned(), inherited, &[]),
             )?;
         }
 
@@ -285,34 +293,37 @@ impl Load {
             .spelled(address.system, Some(target))
             .make(session, name, target, rows, number)?;
 
-        let logged = Logged {
+        let logged = LoggedLoad {
             number,
             rows: i64::try_from(self.rows).unwrap_or(i64::MAX),
             identity: found.identity.clone(),
         };
-        state.log(session, &found.series, &self.id, &self.run, &logged)?;
+        state.log(session, &found.writer_id, &self.id, &self.run, &logged)?;
         found
             .positions
             .iter()
-            .try_for_each(|position| state.store(session, position))?;
-        state.note_rows(session)?;
-        Ok(Ending::Published)
+            .try_for_each(|checkpoint| state.store(session, checkpoint))?;
+        state.record_rows(session)?;
+        Ok(CommitOutcome::Published)
     }
 }
 
 /// A table that no other run can load until the session ends.
-pub(super) struct Table<'a> {
-    session: &'a mut dyn Session,
-    address: &'a Address,
+pub(super) struct LockedTable<'a> {
+    session: &'a mut dyn SqlSession,
+    address: &'a TableAddress,
     /// As in SQL.
     name: String,
-    state: State,
+    state: SqlTableState,
     /// `None` if it does not exist.
-    found: Option<Relation>,
+    found: Option<SqlRelation>,
 }
 
-impl<'a> Table<'a> {
-    pub(super) fn hold(session: &'a mut dyn Session, address: &'a Address) -> io::Result<Self> {
+impl<'a> LockedTable<'a> {
+    pub(super) fn hold(
+        session: &'a mut dyn SqlSession,
+        address: &'a TableAddress,
+    ) -> io::Result<Self> {
         // A server may still commit the load of a killed run.
         if !session.hold(address)? {
             return Err(io::Error::new(
@@ -324,7 +335,7 @@ impl<'a> Table<'a> {
         let found = session.describe(&address.table)?;
         Ok(Self {
             name: session.name(&address.table),
-            state: State::of(session, address),
+            state: SqlTableState::of(session, address),
             session,
             address,
             found,
@@ -332,12 +343,12 @@ impl<'a> Table<'a> {
     }
 
     /// Creates the table or its new columns. This comes before any query of the table, which would keep MySQL from changing it.
-    fn shape(&mut self, changes: &Changes) -> io::Result<Relation> {
+    fn shape(&mut self, changes: &SqlChanges) -> io::Result<SqlRelation> {
         let found = self.found.take();
         let changes = changes.spelled(self.address.system, found.as_ref());
         if let Some(target) = &found {
             changes.check(target)?;
-            changes.check_followers(self.session, &self.address.table, target)?;
+            changes.check_cascading_tables(self.session, &self.address.table, target)?;
         }
         let definitions = changes.definitions(self.session, &self.name, found.as_ref());
         definitions

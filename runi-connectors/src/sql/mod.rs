@@ -2,21 +2,21 @@
 //!
 //! ```text
 //! read      copies the rows to a local file, with each cell as text                        (`read`)
-//! write     claims the table, and stages the rows in a Parquet file                        (`write`, `claim`)
-//! prepare   changes the table, the log of loads and the position in an open transaction    (`load`, `changes`, `state`)
+//! write     locks the table, and stages the rows in a Parquet file                        (`write`, `output_lock`)
+//! prepare   changes the table, the log of loads and the checkpoint in an open transaction    (`load`, `changes`, `state`)
 //! publish   commits it, or makes the same changes again after a kill                       (`transaction`)
 //! ```
 //!
-//! All of this is written once. What differs between the systems is behind the trait [`Session`](session::Session).
+//! All of this is written once. What differs between the systems is behind the trait [`SqlSession`](session::SqlSession).
 
 mod changes;
-mod claim;
 mod definition;
 mod duckdb;
 mod erase;
 mod load;
 #[cfg(feature = "mysql")]
 mod mysql;
+mod output_lock;
 mod read;
 mod session;
 mod site;
@@ -29,20 +29,20 @@ mod transaction;
 mod values;
 mod write;
 
-use crate::common::connections::{InUse, Login};
+use crate::common::connections::{DatabaseLogin, InUse};
 use crate::common::transaction::Transactions;
-use load::Load;
+use load::SqlLoad;
 use runi_io::StorageError;
 use runi_io::connector::{
-    CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureSpec, Found,
-    MarkerStore, Target,
+    CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureMatches,
+    ErasureSpec, MarkerStore, StateTarget,
 };
 use runi_io::secret::SecretOrigins;
-use runi_io::sink::{Ending, Sink, SinkSpec, TransactionalSink};
+use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{OpenSource, ReadOptions, Source, SourceSpec};
-use runi_model::ir::{Format, Location, System};
-use session::{Access, Session};
-use site::Address;
+use runi_model::ir::{DataLocation, DatabaseSystem, StorageFormat};
+use session::{SessionAccess, SqlSession};
+use site::TableAddress;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -50,33 +50,37 @@ use std::sync::{Arc, Mutex};
 
 /// The databases of MySQL and Snowflake in an environment, and the database files of a workspace.
 #[derive(Debug)]
-pub struct Databases(Arc<Shared>);
+pub struct SqlConnector(Arc<SqlConnectorState>);
 
-/// The first part of each key is that of a [`Site`](site::Site).
+/// The first part of each key is that of a [`DatabaseEndpoint`](site::DatabaseEndpoint).
 #[derive(Debug)]
-struct Shared {
-    logins: BTreeMap<String, Login>,
+struct SqlConnectorState {
+    logins: BTreeMap<String, DatabaseLogin>,
     secrets: SecretOrigins,
     root: PathBuf,
-    snapshots: InUse<String, read::Snapshot>,
+    snapshots: InUse<String, read::SqlSnapshot>,
     /// The key also has the table, and what distinguishes a source from others.
-    copies: InUse<(String, String, String), read::Copied>,
+    copies: InUse<(String, String, String), read::CopiedRows>,
     /// The key also has the table.
-    claims: InUse<(String, String), claim::Claim>,
-    transactions: Transactions<Box<dyn Session>>,
+    output_locks: InUse<(String, String), output_lock::SqlTableLock>,
+    transactions: Transactions<Box<dyn SqlSession>>,
 }
 
-impl Databases {
+impl SqlConnector {
     /// `logins` are by the name of their connection. `root` is the workspace.
     #[must_use]
-    pub fn new(logins: BTreeMap<String, Login>, secrets: SecretOrigins, root: PathBuf) -> Self {
-        Self(Arc::new(Shared {
+    pub fn new(
+        logins: BTreeMap<String, DatabaseLogin>,
+        secrets: SecretOrigins,
+        root: PathBuf,
+    ) -> Self {
+        Self(Arc::new(SqlConnectorState {
             logins,
             secrets,
             root,
             snapshots: Mutex::default(),
             copies: Mutex::default(),
-            claims: Mutex::default(),
+            output_locks: Mutex::default(),
             transactions: Transactions::new(),
         }))
     }
@@ -84,15 +88,15 @@ impl Databases {
     /// Reads what Runi has stored about a table. A table that somebody has dropped or emptied has nothing.
     fn stored<T: Default>(
         &self,
-        target: &Target<'_>,
-        read: impl FnOnce(&mut dyn Session, &state::State) -> io::Result<T>,
+        target: &StateTarget<'_>,
+        read: impl FnOnce(&mut dyn SqlSession, &state::SqlTableState) -> io::Result<T>,
     ) -> Result<T, StorageError> {
-        let address = Address::of(target.location)?;
+        let address = TableAddress::of(target.location)?;
         let Some(site) = self.0.existing(&address)? else {
             return Ok(T::default());
         };
-        let mut session = self.0.connect(&site, Access::Read)?;
-        let state = state::State::of(&*session, &address);
+        let mut session = self.0.connect(&site, SessionAccess::Read)?;
+        let state = state::SqlTableState::of(&*session, &address);
         let found = || {
             let exists = session.describe(&address.table)?.is_some()
                 && state::exists(&mut *session, &address)?;
@@ -106,16 +110,19 @@ impl Databases {
     }
 }
 
-impl From<Databases> for Connector {
-    fn from(inner: Databases) -> Self {
+impl From<SqlConnector> for Connector {
+    fn from(inner: SqlConnector) -> Self {
         let inner = Arc::new(inner);
         Self::new("sql", |location| {
-            let Format::Database { system, .. } = location.format else {
+            let StorageFormat::Database { system, .. } = location.format else {
                 return false;
             };
             matches!(
                 system,
-                System::MySql | System::Sqlite | System::DuckDb | System::Snowflake
+                DatabaseSystem::MySql
+                    | DatabaseSystem::Sqlite
+                    | DatabaseSystem::DuckDb
+                    | DatabaseSystem::Snowflake
             )
         })
         .with_source(inner.clone())
@@ -126,7 +133,7 @@ impl From<Databases> for Connector {
     }
 }
 
-impl Source for Databases {
+impl Source for SqlConnector {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
@@ -136,41 +143,47 @@ impl Source for Databases {
     }
 }
 
-impl TransactionalSink for Databases {
-    type Prepared = Load;
+impl TransactionalSink for SqlConnector {
+    type Prepared = SqlLoad;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<Load>>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<SqlLoad>>, StorageError> {
         write::open(spec, &self.0)
     }
 
-    fn commit(&self, prepared: Vec<Load>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<SqlLoad>) -> Vec<Result<CommitOutcome, StorageError>> {
         self.0.transactions.commit(&*self.0, &prepared)
     }
 }
 
-impl CheckpointStore for Databases {
-    fn checkpoint(&self, target: &Target<'_>, _: &str) -> Result<Option<Vec<u8>>, StorageError> {
+impl CheckpointStore for SqlConnector {
+    fn checkpoint(
+        &self,
+        target: &StateTarget<'_>,
+        _: &str,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
         self.stored(target, |session, state| {
-            state.position(session, &state::series(target.series, ""))
+            state.checkpoint(session, &state::writer_id(target.writer_id, ""))
         })
     }
 }
 
-impl MarkerStore for Databases {
-    fn markers(&self, target: &Target<'_>) -> Result<Vec<String>, StorageError> {
+impl MarkerStore for SqlConnector {
+    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError> {
         self.stored(target, |session, state| {
-            state.notes(session, &state::series(target.series, ""))
+            state.markers(session, &state::writer_id(target.writer_id, ""))
         })
     }
 
-    fn add_marker(&self, target: &Target<'_>, marker: &str) -> Result<(), StorageError> {
-        let address = Address::of(target.location)?;
-        let mut session = self.0.connect(&self.0.writable(&address)?, Access::Write)?;
+    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
+        let address = TableAddress::of(target.location)?;
+        let mut session = self
+            .0
+            .connect(&self.0.writable(&address)?, SessionAccess::Write)?;
         let mut add = || {
             state::create(&mut *session, &address)?;
-            state::State::of(&*session, &address).add_note(
+            state::SqlTableState::of(&*session, &address).add_marker(
                 &mut *session,
-                &state::series(target.series, ""),
+                &state::writer_id(target.writer_id, ""),
                 marker,
             )?;
             session.commit()
@@ -179,24 +192,24 @@ impl MarkerStore for Databases {
     }
 }
 
-impl Eraser for Databases {
+impl Eraser for SqlConnector {
     fn search(
         &self,
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
-    ) -> Result<Found, StorageError> {
-        erase::erase(&self.0, &Address::of(spec.location)?, filter, true)
+    ) -> Result<ErasureMatches, StorageError> {
+        erase::erase(&self.0, &TableAddress::of(spec.location)?, filter, true)
     }
 
     fn erase(
         &self,
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
-    ) -> Result<Found, StorageError> {
-        erase::erase(&self.0, &Address::of(spec.location)?, filter, false)
+    ) -> Result<ErasureMatches, StorageError> {
+        erase::erase(&self.0, &TableAddress::of(spec.location)?, filter, false)
     }
 
-    fn retention_note(&self, location: &Location) -> Option<&'static str> {
-        Some(erase::what_remains(Address::of(location).ok()?.system))
+    fn retention_note(&self, location: &DataLocation) -> Option<&'static str> {
+        Some(erase::what_remains(TableAddress::of(location).ok()?.system))
     }
 }

@@ -1,17 +1,17 @@
 //! Reads a table. One query copies its rows to a local file, so the database is only locked for as long as this takes, and a run that reads
 //! the source twice gets the same rows.
 
-use super::session::{Access, Column, LOAD, Relation, Session, Values};
-use super::site::{Address, Site};
-use super::{Shared, spelling, values};
+use super::session::{ColumnDomain, LOAD, RelationColumn, SessionAccess, SqlRelation, SqlSession};
+use super::site::{DatabaseEndpoint, TableAddress};
+use super::{SqlConnectorState, spelling, values};
 use crate::common::connections::in_use;
 use arrow::array::{AsArray, Date32Array};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Date32Type, TimeUnit};
-use runi_formats::pgcopy::{Columns, Encoding};
+use runi_formats::pgcopy::{CopyColumns, CopyEncoding};
 use runi_io::StorageError;
 use runi_io::source::{
-    Comparator, Comparison, DataFile, OpenSource, ReadAt, ReadOptions, SourceSpec,
+    ColumnComparison, Comparator, DataFile, OpenSource, ReadAt, ReadOptions, SourceSpec,
 };
 use runi_io::temp::TempDirectory;
 use runi_model::sql::{literal, quote_name};
@@ -22,11 +22,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
 
 /// The transaction in which the sources of a run are copied, so that all of them see the same state of a database.
-pub(super) type Snapshot = Mutex<Option<Box<dyn Session>>>;
+pub(super) type SqlSnapshot = Mutex<Option<Box<dyn SqlSession>>>;
 
 /// The rows of a table: for each, the number of its cells, and the length and the text of each cell.
 #[derive(Debug)]
-pub(super) struct Copied {
+pub(super) struct CopiedRows {
     file: File,
     bytes: u64,
     /// The names of the columns, and the types that they were read for.
@@ -34,7 +34,7 @@ pub(super) struct Copied {
     _directory: TempDirectory,
 }
 
-impl Copied {
+impl CopiedRows {
     fn has(&self, columns: &[(String, Option<DataType>)]) -> bool {
         let mut both = self.columns.iter().zip(columns);
         self.columns.len() == columns.len()
@@ -45,23 +45,24 @@ impl Copied {
 
 pub(super) fn open(
     spec: &SourceSpec<'_>,
-    shared: &Shared,
+    shared: &SqlConnectorState,
     options: &ReadOptions,
     interrupt: &AtomicBool,
 ) -> Result<OpenSource, StorageError> {
-    let address = Address::of(spec.location)?;
+    let address = TableAddress::of(spec.location)?;
     let site = shared
         .existing(&address)?
         .ok_or_else(|| address.missing(spec.name))?;
 
     let snapshot = in_use(&shared.snapshots, site.key.clone(), || {
-        Ok(Snapshot::default())
+        Ok(SqlSnapshot::default())
     })?;
     let mut kept = runi_model::lock(&snapshot);
     // After an error, the session is not put back.
-    let mut session = kept
-        .take()
-        .map_or_else(|| shared.connect_until(&site, Access::Read, interrupt), Ok)?;
+    let mut session = kept.take().map_or_else(
+        || shared.connect_until(&site, SessionAccess::Read, interrupt),
+        Ok,
+    )?;
 
     let Some(mut relation) = session
         .describe(&address.table)
@@ -85,7 +86,7 @@ pub(super) fn open(
         &relation,
         &fields.chain(old_names).collect::<Vec<_>>(),
     );
-    let matched = Columns::new(spec, names.clone())?;
+    let matched = CopyColumns::new(spec, names.clone())?;
 
     let from = format!(
         "{}{}",
@@ -134,8 +135,8 @@ pub(super) fn open(
 
     *kept = Some(session);
     drop(kept);
-    let (bytes, encodings) = (copied.bytes, vec![Encoding::Text; copied.columns.len()]);
-    let rows = Rows {
+    let (bytes, encodings) = (copied.bytes, vec![CopyEncoding::Text; copied.columns.len()]);
+    let rows = CopiedRowsReader {
         copied,
         snapshot: Mutex::new(Some(snapshot)),
     };
@@ -148,14 +149,14 @@ pub(super) fn open(
 }
 
 fn copy(
-    session: &mut dyn Session,
-    relation: &Relation,
+    session: &mut dyn SqlSession,
+    relation: &SqlRelation,
     columns: Vec<(String, Option<DataType>)>,
     from: &str,
     directory: TempDirectory,
     interrupt: &AtomicBool,
-) -> io::Result<Copied> {
-    let selected = |(column, (_, ty)): (&Column, &(_, Option<_>))| {
+) -> io::Result<CopiedRows> {
+    let selected = |(column, (_, ty)): (&RelationColumn, &(_, Option<_>))| {
         ty.as_ref()
             .map_or(Ok("null".to_owned()), |_| session.selected(column))
     };
@@ -193,7 +194,7 @@ fn copy(
     )?;
 
     let file = to.into_inner()?;
-    Ok(Copied {
+    Ok(CopiedRows {
         bytes: file.metadata()?.len(),
         file,
         columns,
@@ -203,18 +204,18 @@ fn copy(
 
 /// The `where` that leaves out rows which the scenario does not need, unless they may be duplicates of others. `names` are those of the
 /// columns in the scenario.
-fn conditions(relation: &Relation, names: &[String], spec: &SourceSpec<'_>) -> String {
+fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -> String {
     let is_unique = |key: &[String]| !relation.keys_are_hints && relation.is_unique(key);
     let has_no_duplicates = spec
         .contract
         .is_some_and(|contract| contract.unique_columns().all(is_unique));
-    let needed: Vec<&Comparison> = if has_no_duplicates {
+    let needed: Vec<&ColumnComparison> = if has_no_duplicates {
         spec.needed.iter().collect()
     } else {
         spec.needed_of_files().collect()
     };
 
-    let of_column = |comparison: &Comparison| {
+    let of_column = |comparison: &ColumnComparison| {
         condition(
             relation
                 .columns
@@ -231,7 +232,7 @@ fn conditions(relation: &Relation, names: &[String], spec: &SourceSpec<'_>) -> S
 }
 
 /// `None` if the database may compare the values differently from Runi.
-fn condition(column: &Column, comparison: &Comparison) -> Option<String> {
+fn condition(column: &RelationColumn, comparison: &ColumnComparison) -> Option<String> {
     let (name, operator, value) = (
         quote_name(&column.name),
         comparison.operator.sql(),
@@ -245,8 +246,8 @@ fn condition(column: &Column, comparison: &Comparison) -> Option<String> {
     };
 
     let constant = match (column.values, value.data_type()) {
-        (Values::Integers, ty) if ty.is_integer() => values::first_text(value)?,
-        (Values::Mixed, DataType::Date32 | DataType::Timestamp(..))
+        (ColumnDomain::Integers, ty) if ty.is_integer() => values::first_text(value)?,
+        (ColumnDomain::Mixed, DataType::Date32 | DataType::Timestamp(..))
             if !matches!(
                 comparison.operator,
                 Comparator::Less | Comparator::LessOrEqual
@@ -265,10 +266,9 @@ fn condition(column: &Column, comparison: &Comparison) -> Option<String> {
             ));
         }
         (_, DataType::Timestamp(TimeUnit::Nanosecond, _)) => return None,
-        (Values::Dates, DataType::Date32) | (Values::Instants, DataType::Timestamp(..)) => {
-            time(value)?
-        }
-        (Values::LocalTimes, DataType::Timestamp(_, zone))
+        (ColumnDomain::Dates, DataType::Date32)
+        | (ColumnDomain::Instants, DataType::Timestamp(..)) => time(value)?,
+        (ColumnDomain::LocalTimes, DataType::Timestamp(_, zone))
             if zone.as_deref().is_none_or(|zone| zone == "UTC") =>
         {
             time(value)?
@@ -279,7 +279,7 @@ fn condition(column: &Column, comparison: &Comparison) -> Option<String> {
 }
 
 /// Ends the transaction of the sources, because it would block a change, or not see it.
-pub(super) fn end_snapshot(shared: &Shared, site: &Site) {
+pub(super) fn end_snapshot(shared: &SqlConnectorState, site: &DatabaseEndpoint) {
     let snapshot = runi_model::lock(&shared.snapshots)
         .get(&site.key)
         .and_then(Weak::upgrade);
@@ -289,20 +289,20 @@ pub(super) fn end_snapshot(shared: &Shared, site: &Site) {
 }
 
 /// Lets sources that are opened from now on see the new rows of a table.
-pub(super) fn forget(shared: &Shared, site: &Site, address: &Address) {
+pub(super) fn forget(shared: &SqlConnectorState, site: &DatabaseEndpoint, address: &TableAddress) {
     end_snapshot(shared, site);
     let changed = address.target();
     runi_model::lock(&shared.copies)
         .retain(|(key, target, _), _| *key != site.key || *target != changed);
 }
 
-struct Rows {
-    copied: Arc<Copied>,
+struct CopiedRowsReader {
+    copied: Arc<CopiedRows>,
     /// A run opens all sources before it reads one. So the snapshot ends when each of its sources has been read from.
-    snapshot: Mutex<Option<Arc<Snapshot>>>,
+    snapshot: Mutex<Option<Arc<SqlSnapshot>>>,
 }
 
-impl ReadAt for Rows {
+impl ReadAt for CopiedRowsReader {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         *runi_model::lock(&self.snapshot) = None;
         self.copied.file.read_at(buffer, offset)

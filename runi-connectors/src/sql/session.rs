@@ -3,7 +3,7 @@
 //! An error of the kind `InvalidData` means that the database does not accept the rows or the statement, and would not do so later either.
 //! `ResourceBusy` means that another program has a lock. No error may contain the value of a cell.
 
-use super::site::Address;
+use super::site::TableAddress;
 use runi_model::ir::TableName;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
@@ -20,13 +20,13 @@ pub(super) const LOAD: &str = "_runi_load";
 
 /// What a session does in its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum SessionAccess {
     Read,
     Write,
 }
 
 /// Gets the cells of a row. Each is a text as in a CSV file, or the bytes of a binary value.
-pub(super) type EachRow<'a> = dyn FnMut(&[Option<&[u8]>]) -> io::Result<()> + Send + 'a;
+pub(super) type RowCallback<'a> = dyn FnMut(&[Option<&[u8]>]) -> io::Result<()> + Send + 'a;
 
 /// A Parquet file with the columns of [`ROWS`].
 pub(super) struct StagedRows<'a> {
@@ -40,12 +40,12 @@ pub(super) struct StagedColumn<'a> {
     pub(super) name: String,
     pub(super) ty: &'a DataType,
     /// The column to which its values go.
-    pub(super) target: Option<&'a Column>,
+    pub(super) target: Option<&'a RelationColumn>,
 }
 
 /// Creates the empty table [`ROWS`].
 pub(super) fn create_rows(
-    session: &mut dyn Session,
+    session: &mut dyn SqlSession,
     columns: &[StagedColumn<'_>],
 ) -> io::Result<()> {
     let columns: Vec<String> = columns
@@ -61,17 +61,17 @@ pub(super) fn create_rows(
 /// A connection with an open transaction. Dropping it undoes all changes that are not committed.
 ///
 /// A session may keep its changes back until the commit, so no query may depend on them. In the statements, `t` is a row of the table, and `s` a staged one.
-pub(super) trait Session: Debug + Send {
+pub(super) trait SqlSession: Debug + Send {
     fn execute(&mut self, sql: &str) -> io::Result<()>;
 
-    fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()>;
+    fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()>;
 
     /// The same, for a query that may take long before its first row.
     fn query_until(
         &mut self,
         sql: &str,
         _interrupt: &AtomicBool,
-        each: &mut EachRow<'_>,
+        each: &mut RowCallback<'_>,
     ) -> io::Result<()> {
         self.query(sql, each)
     }
@@ -97,11 +97,11 @@ pub(super) trait Session: Debug + Send {
     }
 
     /// Makes sure that no other load of the table is committed between now and the commit of this session. Returns `false` if one is in progress.
-    fn hold(&mut self, address: &Address) -> io::Result<bool> {
+    fn hold(&mut self, address: &TableAddress) -> io::Result<bool> {
         self.lock(&address.lock("load"), 30)
     }
 
-    /// The condition that no other load was committed since the last [`Session::hold`].
+    /// The condition that no other load was committed since the last [`SqlSession::hold`].
     fn is_held(&self) -> String {
         "true".to_owned()
     }
@@ -116,7 +116,7 @@ pub(super) trait Session: Debug + Send {
         ROWS.to_owned()
     }
 
-    /// Creates the table [`Session::rows`], and copies staged rows to it.
+    /// Creates the table [`SqlSession::rows`], and copies staged rows to it.
     fn stage(&mut self, rows: &StagedRows<'_>, columns: &[StagedColumn<'_>]) -> io::Result<()>;
 
     /// Removes that table after its last statement.
@@ -128,20 +128,20 @@ pub(super) trait Session: Debug + Send {
     fn tables(&mut self) -> io::Result<Vec<TableName>>;
 
     /// `None` if the table does not exist.
-    fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>>;
+    fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>>;
 
     /// The name of a table whose rows a foreign key deletes or changes when rows of `table` are deleted.
-    fn follower(&mut self, _table: &TableName) -> io::Result<Option<String>> {
+    fn cascading_table(&mut self, _table: &TableName) -> io::Result<Option<String>> {
         Ok(None)
     }
 
     /// The name of a table in SQL.
     fn name(&self, table: &TableName) -> String;
 
-    /// The type of a new column that keeps all values, as [`Column::ty`] writes it.
+    /// The type of a new column that keeps all values, as [`RelationColumn::ty`] writes it.
     fn column_type(&self, ty: &DataType) -> String;
 
-    /// The type of a new text or binary column that is one of `parts` columns of an index, if it differs from [`Session::column_type`].
+    /// The type of a new text or binary column that is one of `parts` columns of an index, if it differs from [`SqlSession::column_type`].
     fn key_type(&self, _ty: &DataType, _parts: usize) -> Option<String> {
         None
     }
@@ -160,13 +160,13 @@ pub(super) trait Session: Debug + Send {
         format!("drop table {table}")
     }
 
-    /// The expression that reads a column as [`EachRow`] needs it.
-    fn selected(&self, column: &Column) -> io::Result<String> {
+    /// The expression that reads a column as [`RowCallback`] needs it.
+    fn selected(&self, column: &RelationColumn) -> io::Result<String> {
         Ok(quote_name(&column.name))
     }
 
     /// The condition that the value `left` of `column` is exactly `right`, even if its collation ignores case or spaces.
-    fn equal(&self, column: &Column, left: &str, right: &str) -> String;
+    fn equal(&self, column: &RelationColumn, left: &str, right: &str) -> String;
 
     /// An expression with the order of the values.
     fn ordered(&self, value: &str, _ty: &DataType) -> String {
@@ -174,7 +174,7 @@ pub(super) trait Session: Debug + Send {
     }
 
     /// An expression without null, which differs for rows with other values in these columns. Its text has only letters, digits and commas.
-    fn fingerprint(&self, columns: &[&Column]) -> String;
+    fn fingerprint(&self, columns: &[&RelationColumn]) -> String;
 
     /// Deletes the rows that have a partner in the subquery `rows`. The condition compares the columns `key`.
     fn delete_matching(&self, table: &str, _key: &[String], rows: &str, condition: &str) -> String {
@@ -198,8 +198,8 @@ pub(super) trait Session: Debug + Send {
 
 /// A table or a view.
 #[derive(Debug, Default)]
-pub(super) struct Relation {
-    pub(super) columns: Vec<Column>,
+pub(super) struct SqlRelation {
+    pub(super) columns: Vec<RelationColumn>,
     pub(super) primary_key: Vec<String>,
     /// The columns of the other unique indexes.
     pub(super) unique: Vec<Vec<String>>,
@@ -209,8 +209,8 @@ pub(super) struct Relation {
     pub(super) is_read_only: Option<&'static str>,
 }
 
-impl Relation {
-    pub(super) fn column(&self, name: &str) -> Option<&Column> {
+impl SqlRelation {
+    pub(super) fn column(&self, name: &str) -> Option<&RelationColumn> {
         self.columns.iter().find(|column| column.name == name)
     }
 
@@ -234,13 +234,13 @@ impl Relation {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Column {
+pub(super) struct RelationColumn {
     pub(super) name: String,
     /// It comes from a database that may not be trusted, so it never becomes a part of a statement.
     pub(super) ty: String,
     /// The type from which a contract is made.
     pub(super) declared: String,
-    pub(super) values: Values,
+    pub(super) values: ColumnDomain,
     /// Empty unless the system needs it to compare texts.
     pub(super) collation: String,
     pub(super) is_required: bool,
@@ -250,7 +250,7 @@ pub(super) struct Column {
 
 /// The values of a column, as far as the database compares them as Runi does.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Values {
+pub(super) enum ColumnDomain {
     Integers,
     Dates,
     LocalTimes,
@@ -263,7 +263,7 @@ pub(super) enum Values {
 
 /// The rows of a small result as texts. Null is an empty text.
 pub(super) fn texts<const N: usize>(
-    session: &mut dyn Session,
+    session: &mut dyn SqlSession,
     sql: &str,
 ) -> io::Result<Vec<[String; N]>> {
     let mut rows = Vec::new();
@@ -278,14 +278,14 @@ pub(super) fn texts<const N: usize>(
 }
 
 /// The integer in the first cell of a result.
-pub(super) fn number(session: &mut dyn Session, sql: &str) -> io::Result<Option<i64>> {
+pub(super) fn number(session: &mut dyn SqlSession, sql: &str) -> io::Result<Option<i64>> {
     Ok(texts(session, sql)?
         .first()
         .and_then(|[text]| text.parse().ok()))
 }
 
 /// Whether there is a row. `from` continues a `select` after that word.
-pub(super) fn has_row(session: &mut dyn Session, from: &str) -> io::Result<bool> {
+pub(super) fn has_row(session: &mut dyn SqlSession, from: &str) -> io::Result<bool> {
     Ok(number(session, &format!("select 1 from {from} limit 1"))?.is_some())
 }
 

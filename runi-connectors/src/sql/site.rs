@@ -1,21 +1,21 @@
 //! Finds the database of a table, and connects to it.
 
-use super::duckdb::DuckDb;
+use super::duckdb::DuckDbSession;
 #[cfg(feature = "mysql")]
 use super::mysql::MySql;
-use super::session::{Access, Session};
-use super::snowflake::Snowflake;
+use super::session::{SessionAccess, SqlSession};
+use super::snowflake::SnowflakeSession;
 #[cfg(feature = "sqlite")]
-use super::sqlite::Sqlite;
-use super::{Shared, read};
-use crate::common::connections::Login;
+use super::sqlite::SqliteSession;
+use super::{SqlConnectorState, read};
+use crate::common::connections::DatabaseLogin;
 use runi_io::path::output_file;
 use runi_io::source::SourceSpec;
 use runi_io::source::local::{check_inside, resolve};
 use runi_io::{LATER, StorageError};
 #[cfg(not(all(feature = "mysql", feature = "sqlite")))]
 use runi_model::error::MissingFeature;
-use runi_model::ir::{Format, Location, System, TableName, database};
+use runi_model::ir::{DataLocation, DatabaseSystem, StorageFormat, TableName, database};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
@@ -23,7 +23,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// How long a session waits for the lock that another program has on a file.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// What SQLite and DuckDB add to the name of a database for its journals.
@@ -38,8 +38,8 @@ pub(super) const JOURNALS: [&str; 6] = [
 
 /// A table, as a scenario names it.
 #[derive(Debug)]
-pub(super) struct Address {
-    pub(super) system: System,
+pub(super) struct TableAddress {
+    pub(super) system: DatabaseSystem,
     connection: Option<String>,
     /// The address of the database, or the path of its file.
     database: String,
@@ -48,15 +48,15 @@ pub(super) struct Address {
     pub(super) shown: String,
 }
 
-impl Address {
-    pub(super) fn of(location: &Location) -> Result<Self, StorageError> {
+impl TableAddress {
+    pub(super) fn of(location: &DataLocation) -> Result<Self, StorageError> {
         let path = &location.path;
         match (
             &location.format,
             path.rsplit_once('/'),
             TableName::of_address(path),
         ) {
-            (Format::Database { system, connection }, Some((database, _)), Some(table)) => {
+            (StorageFormat::Database { system, connection }, Some((database, _)), Some(table)) => {
                 Ok(Self {
                     system: *system,
                     connection: connection.clone(),
@@ -80,7 +80,7 @@ impl Address {
 
     /// One of Runi's own tables. In Snowflake, each schema has them, because a role often may write to only one.
     pub(super) fn own(&self, name: &str) -> TableName {
-        let schema = if self.system == System::Snowflake {
+        let schema = if self.system == DatabaseSystem::Snowflake {
             self.table.schema.clone()
         } else {
             String::new()
@@ -129,26 +129,26 @@ impl Address {
 
 /// A database that can be reached.
 #[derive(Debug)]
-pub(super) struct Site {
+pub(super) struct DatabaseEndpoint {
     /// The same for all paths of a file.
     pub(super) key: String,
-    pub(super) kind: Kind,
+    pub(super) kind: DatabaseKind,
     /// The address of the table, for errors.
     shown: String,
 }
 
 #[derive(Debug)]
-pub(super) enum Kind {
+pub(super) enum DatabaseKind {
     #[cfg_attr(not(feature = "mysql"), expect(dead_code))]
-    MySql(Login),
-    Snowflake(Login),
+    MySql(DatabaseLogin),
+    Snowflake(DatabaseLogin),
     /// The paths have no links.
     Sqlite(PathBuf),
     DuckDb(PathBuf),
 }
 
-impl Site {
-    fn of_file(address: &Address, path: PathBuf) -> Result<Self, StorageError> {
+impl DatabaseEndpoint {
+    fn of_file(address: &TableAddress, path: PathBuf) -> Result<Self, StorageError> {
         // A link or a pipe in the place of a journal would lead the database to other files.
         for suffix in JOURNALS.into_iter().chain([""]) {
             let mut name = path.clone().into_os_string();
@@ -156,10 +156,10 @@ impl Site {
             runi_state::check_file(name.as_ref())?;
         }
         let key = path.to_string_lossy().into_owned();
-        let kind = if address.system == System::Sqlite {
-            Kind::Sqlite(path)
+        let kind = if address.system == DatabaseSystem::Sqlite {
+            DatabaseKind::Sqlite(path)
         } else {
-            Kind::DuckDb(path)
+            DatabaseKind::DuckDb(path)
         };
         Ok(Self {
             key,
@@ -169,20 +169,23 @@ impl Site {
     }
 }
 
-impl Shared {
+impl SqlConnectorState {
     /// `None` if the file of the database does not exist.
-    pub(super) fn existing(&self, address: &Address) -> Result<Option<Site>, StorageError> {
+    pub(super) fn existing(
+        &self,
+        address: &TableAddress,
+    ) -> Result<Option<DatabaseEndpoint>, StorageError> {
         if address.connection.is_some() {
             return self.writable(address).map(Some);
         }
-        let file = Location::new(&address.database, Format::Arrow);
+        let file = DataLocation::new(&address.database, StorageFormat::Arrow);
         let spec = SourceSpec::of(&address.table.name, &file, None, &self.root);
         let path = resolve(&spec)?;
         if !path.exists() {
             return Ok(None);
         }
         check_inside(&spec, &path)?;
-        Site::of_file(
+        DatabaseEndpoint::of_file(
             address,
             path.canonicalize()
                 .map_err(StorageError::io("read", &path))?,
@@ -191,9 +194,12 @@ impl Shared {
     }
 
     /// Creates the directory of a file.
-    pub(super) fn writable(&self, address: &Address) -> Result<Site, StorageError> {
+    pub(super) fn writable(
+        &self,
+        address: &TableAddress,
+    ) -> Result<DatabaseEndpoint, StorageError> {
         let Some(connection) = &address.connection else {
-            return Site::of_file(address, output_file(&self.root, &address.database)?);
+            return DatabaseEndpoint::of_file(address, output_file(&self.root, &address.database)?);
         };
         // After a kill, another environment may publish, in which the name means another database.
         let login = self
@@ -203,12 +209,12 @@ impl Shared {
         let login = login.ok_or_else(|| StorageError::NoConnection {
             connection: connection.clone(),
         })?;
-        let kind = if address.system == System::Snowflake {
-            Kind::Snowflake(login.clone())
+        let kind = if address.system == DatabaseSystem::Snowflake {
+            DatabaseKind::Snowflake(login.clone())
         } else {
-            Kind::MySql(login.clone())
+            DatabaseKind::MySql(login.clone())
         };
-        Ok(Site {
+        Ok(DatabaseEndpoint {
             key: format!("{}://{connection}", address.system.name()),
             kind,
             shown: address.shown.clone(),
@@ -218,21 +224,21 @@ impl Shared {
     /// Starts a transaction. It waits while others have locked the file.
     pub(super) fn connect(
         &self,
-        site: &Site,
-        access: Access,
-    ) -> Result<Box<dyn Session>, StorageError> {
+        site: &DatabaseEndpoint,
+        access: SessionAccess,
+    ) -> Result<Box<dyn SqlSession>, StorageError> {
         self.connect_until(site, access, &AtomicBool::new(false))
     }
 
     /// The same, but it stops waiting when `interrupt` is set.
     pub(super) fn connect_until(
         &self,
-        site: &Site,
-        access: Access,
+        site: &DatabaseEndpoint,
+        access: SessionAccess,
         interrupt: &AtomicBool,
-    ) -> Result<Box<dyn Session>, StorageError> {
+    ) -> Result<Box<dyn SqlSession>, StorageError> {
         let failed = StorageError::io(
-            if access == Access::Read {
+            if access == SessionAccess::Read {
                 "read"
             } else {
                 "write"
@@ -242,7 +248,7 @@ impl Shared {
 
         let mut since = Instant::now();
         loop {
-            if access == Access::Write {
+            if access == SessionAccess::Write {
                 read::end_snapshot(self, site);
             }
             match self.try_connect(site, access)? {
@@ -256,10 +262,10 @@ impl Shared {
             if self.transactions.is_writing(&site.key) {
                 // Another run of this process publishes, which may take long but will end.
                 since = Instant::now();
-            } else if since.elapsed() > PATIENCE {
+            } else if since.elapsed() > LOCK_TIMEOUT {
                 let why = format!(
                     "another program has kept the file locked for {} s; close it there, and {LATER}",
-                    PATIENCE.as_secs()
+                    LOCK_TIMEOUT.as_secs()
                 );
                 return Err(failed(io::Error::new(ErrorKind::ResourceBusy, why)));
             }
@@ -269,13 +275,13 @@ impl Shared {
 
     fn try_connect(
         &self,
-        site: &Site,
-        access: Access,
-    ) -> Result<io::Result<Box<dyn Session>>, StorageError> {
-        fn boxed(session: impl Session + 'static) -> Box<dyn Session> {
+        site: &DatabaseEndpoint,
+        access: SessionAccess,
+    ) -> Result<io::Result<Box<dyn SqlSession>>, StorageError> {
+        fn boxed(session: impl SqlSession + 'static) -> Box<dyn SqlSession> {
             Box::new(session)
         }
-        let password = |login: &Login| {
+        let password = |login: &DatabaseLogin| {
             login
                 .password
                 .as_ref()
@@ -284,15 +290,23 @@ impl Shared {
         };
         Ok(match &site.kind {
             #[cfg(feature = "mysql")]
-            Kind::MySql(login) => MySql::open(&login.url, password(login)?, access).map(boxed),
+            DatabaseKind::MySql(login) => {
+                MySql::open(&login.url, password(login)?, access).map(boxed)
+            }
             #[cfg(not(feature = "mysql"))]
-            Kind::MySql(_) => return Err(MissingFeature::new("mysql", "MySQL databases").into()),
-            Kind::Snowflake(login) => Snowflake::open(&login.url, password(login)?).map(boxed),
+            DatabaseKind::MySql(_) => {
+                return Err(MissingFeature::new("mysql", "MySQL databases").into());
+            }
+            DatabaseKind::Snowflake(login) => {
+                SnowflakeSession::open(&login.url, password(login)?).map(boxed)
+            }
             #[cfg(feature = "sqlite")]
-            Kind::Sqlite(path) => Sqlite::open(path, access).map(boxed),
+            DatabaseKind::Sqlite(path) => SqliteSession::open(path, access).map(boxed),
             #[cfg(not(feature = "sqlite"))]
-            Kind::Sqlite(_) => return Err(MissingFeature::new("sqlite", "SQLite files").into()),
-            Kind::DuckDb(path) => DuckDb::start(&self.root, &site.shown)?
+            DatabaseKind::Sqlite(_) => {
+                return Err(MissingFeature::new("sqlite", "SQLite files").into());
+            }
+            DatabaseKind::DuckDb(path) => DuckDbSession::start(&self.root, &site.shown)?
                 .attach(path, access)
                 .map(boxed),
         })

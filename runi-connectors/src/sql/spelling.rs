@@ -1,13 +1,13 @@
 //! Matches fields and columns. Snowflake stores a name without quotes in upper case, so there the case does not count. In the other systems,
 //! a column has exactly the name of its field.
 
-use super::changes::Changes;
-use super::session::Relation;
-use runi_model::ir::{System, WriteMode};
+use super::changes::SqlChanges;
+use super::session::SqlRelation;
+use runi_model::ir::{DatabaseSystem, WriteMode};
 
 /// A stored name as people write it.
-pub(super) fn plain(system: System, name: &str) -> String {
-    let needs_no_quotes = system == System::Snowflake && name == name.to_ascii_uppercase();
+pub(super) fn plain(system: DatabaseSystem, name: &str) -> String {
+    let needs_no_quotes = system == DatabaseSystem::Snowflake && name == name.to_ascii_uppercase();
     if needs_no_quotes {
         name.to_ascii_lowercase()
     } else {
@@ -16,7 +16,7 @@ pub(super) fn plain(system: System, name: &str) -> String {
 }
 
 /// The name of the column for a field. If a table has several spellings, the exact one wins, and then the one that needs no quotes.
-fn column(field: &str, table: Option<&Relation>) -> String {
+fn column(field: &str, table: Option<&SqlRelation>) -> String {
     let upper = field.to_ascii_uppercase();
     let found = table.and_then(|table| {
         let any = || {
@@ -34,7 +34,11 @@ fn column(field: &str, table: Option<&Relation>) -> String {
 }
 
 /// For each column of a table, the name of its field among `known`, or its own one.
-pub(super) fn fields(system: System, table: &Relation, known: &[&String]) -> Vec<String> {
+pub(super) fn fields(
+    system: DatabaseSystem,
+    table: &SqlRelation,
+    known: &[&String],
+) -> Vec<String> {
     let name = |stored: &String| {
         let is_its = |field: &&&String| {
             field.eq_ignore_ascii_case(stored) && column(field, Some(table)) == *stored
@@ -52,7 +56,7 @@ pub(super) fn fields(system: System, table: &Relation, known: &[&String]) -> Vec
         .columns
         .iter()
         .map(|column| {
-            if system == System::Snowflake {
+            if system == DatabaseSystem::Snowflake {
                 name(&column.name)
             } else {
                 column.name.clone()
@@ -61,11 +65,11 @@ pub(super) fn fields(system: System, table: &Relation, known: &[&String]) -> Vec
         .collect()
 }
 
-impl Changes {
+impl SqlChanges {
     /// The same changes, with the names that the columns have in the table, or will get.
-    pub(super) fn spelled(&self, system: System, table: Option<&Relation>) -> Self {
+    pub(super) fn spelled(&self, system: DatabaseSystem, table: Option<&SqlRelation>) -> Self {
         let mut spelled = self.clone();
-        if system == System::Snowflake {
+        if system == DatabaseSystem::Snowflake {
             let spell = |name: &mut String| *name = column(name, table);
             spelled
                 .columns

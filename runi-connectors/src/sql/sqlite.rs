@@ -3,10 +3,10 @@
 //! A file may come from somebody who is not trusted. So its views and triggers never run, and its virtual tables are not opened.
 
 use super::session::{
-    Access, Column, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values,
-    create_rows, has_row, list, number, refused, texts,
+    ColumnDomain, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation, SqlSession,
+    StagedColumn, StagedRows, create_rows, has_row, list, number, refused, texts,
 };
-use super::values::{self, Value};
+use super::values::{self, BoundValue};
 use runi_model::ir::TableName;
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
@@ -23,15 +23,18 @@ use std::time::Duration;
 const EXACT_DIGITS: u8 = 15;
 
 #[derive(Debug)]
-pub(super) struct Sqlite(Connection);
+pub(super) struct SqliteSession(Connection);
 
-impl Sqlite {
-    pub(super) fn open(path: &Path, access: Access) -> io::Result<Self> {
+impl SqliteSession {
+    pub(super) fn open(path: &Path, access: SessionAccess) -> io::Result<Self> {
         // A reader has to write too if it finds the journal of a killed writer. A file that is read-only is opened as such.
         let mut flags = OpenFlags::SQLITE_OPEN_READ_WRITE
             | OpenFlags::SQLITE_OPEN_NOFOLLOW
             | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        flags.set(OpenFlags::SQLITE_OPEN_CREATE, access == Access::Write);
+        flags.set(
+            OpenFlags::SQLITE_OPEN_CREATE,
+            access == SessionAccess::Write,
+        );
         let connection = Connection::open_with_flags(path, flags).map_err(failed)?;
 
         connection
@@ -51,10 +54,12 @@ impl Sqlite {
 
         // Both take their locks now, so that nobody can block the commit later.
         let begin = match access {
-            Access::Read => {
+            SessionAccess::Read => {
                 "pragma query_only = on; begin; select count(*) from main.sqlite_schema"
             }
-            Access::Write => "pragma secure_delete = on; pragma foreign_keys = on; begin exclusive",
+            SessionAccess::Write => {
+                "pragma secure_delete = on; pragma foreign_keys = on; begin exclusive"
+            }
         };
         let mut session = Self(connection);
         format!("pragma cell_size_check = on; {begin}")
@@ -105,12 +110,12 @@ fn failed(error: rusqlite::Error) -> io::Error {
     }
 }
 
-impl Session for Sqlite {
+impl SqlSession for SqliteSession {
     fn execute(&mut self, sql: &str) -> io::Result<()> {
         self.0.execute(sql, []).map(drop).map_err(failed)
     }
 
-    fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
+    fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
         let mut statement = self.0.prepare(sql).map_err(failed)?;
         let mut numbers = vec![String::new(); statement.column_count()];
         let mut rows = statement.raw_query();
@@ -152,11 +157,11 @@ impl Session for Sqlite {
 
         values::each_row(rows, "+00:00", |row| {
             let values = row.iter().map(|value| match *value {
-                Value::Null => ValueRef::Null,
-                Value::Integer(value) => ValueRef::Integer(value),
-                Value::Float(value) => ValueRef::Real(value),
-                Value::Text(text) => ValueRef::Text(text.as_bytes()),
-                Value::Bytes(bytes) => ValueRef::Blob(bytes),
+                BoundValue::Null => ValueRef::Null,
+                BoundValue::Integer(value) => ValueRef::Integer(value),
+                BoundValue::Float(value) => ValueRef::Real(value),
+                BoundValue::Text(text) => ValueRef::Text(text.as_bytes()),
+                BoundValue::Bytes(bytes) => ValueRef::Blob(bytes),
             });
             insert
                 .execute(params_from_iter(values))
@@ -176,7 +181,7 @@ impl Session for Sqlite {
             .collect())
     }
 
-    fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
+    fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>> {
         let name = literal(&table.name);
         let named = |types: &str| {
             format!(
@@ -196,7 +201,7 @@ impl Session for Sqlite {
             ));
         }
 
-        let mut relation = Relation::default();
+        let mut relation = SqlRelation::default();
         if has_row(self, &named("'trigger'"))? {
             relation.is_read_only = Some(
                 "the table has a trigger, and Runi does not run the code in a database file; write to another table",
@@ -208,19 +213,19 @@ impl Session for Sqlite {
             "select name, lower(type), \"notnull\" or pk > 0, dflt_value is not null, pk > 0, hidden > 1 from {columns} order by cid"
         );
         for [name, ty, required, default, key, generated] in texts(self, &query)? {
-            relation.columns.push(Column {
+            relation.columns.push(RelationColumn {
                 name,
                 declared: declared(&ty),
                 values: if ty.contains("int") {
-                    Values::Integers
+                    ColumnDomain::Integers
                 } else {
-                    Values::Mixed
+                    ColumnDomain::Mixed
                 },
                 is_required: required == "1",
                 has_default: default == "1" || key == "1" && ty == "integer",
                 is_generated: generated == "1",
                 ty,
-                ..Column::default()
+                ..RelationColumn::default()
             });
         }
 
@@ -241,7 +246,7 @@ impl Session for Sqlite {
         Ok(Some(relation))
     }
 
-    fn follower(&mut self, table: &TableName) -> io::Result<Option<String>> {
+    fn cascading_table(&mut self, table: &TableName) -> io::Result<Option<String>> {
         let query = format!(
             "select t.name from main.sqlite_schema t, pragma_foreign_key_list(t.name, 'main') f where t.type = 'table' and t.rootpage > 0 \
              and f.\"table\" = {} collate nocase and f.on_delete not in ('NO ACTION', 'RESTRICT')",
@@ -273,7 +278,7 @@ impl Session for Sqlite {
         .to_owned()
     }
 
-    fn equal(&self, _: &Column, left: &str, right: &str) -> String {
+    fn equal(&self, _: &RelationColumn, left: &str, right: &str) -> String {
         // The first part finds the row in an index. Without the `+`, `'07'` in a text column would be equal to the number 7.
         format!("{left} = +{right} and {left} = +{right} collate binary")
     }
@@ -289,8 +294,9 @@ impl Session for Sqlite {
         }
     }
 
-    fn fingerprint(&self, columns: &[&Column]) -> String {
-        let part = |column: &&Column| format!("typeof({0}) || hex({0})", quote_name(&column.name));
+    fn fingerprint(&self, columns: &[&RelationColumn]) -> String {
+        let part =
+            |column: &&RelationColumn| format!("typeof({0}) || hex({0})", quote_name(&column.name));
         columns
             .iter()
             .map(part)

@@ -1,7 +1,7 @@
-//! Runi's own tables in a database: the log of loads, the positions of sinks, and the notes of intervals.
+//! Runi's own tables in a database: the log of loads, the checkpoints of sinks, and the markers of intervals.
 
-use super::session::{LOAD, Session, has_row, number, texts};
-use super::site::Address;
+use super::session::{LOAD, SqlSession, has_row, number, texts};
+use super::site::TableAddress;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use runi_model::record::BatchRecord;
@@ -13,23 +13,23 @@ use uuid::Uuid;
 
 const LOADS: &str = "runi_loads";
 const INTERVALS: &str = "runi_intervals";
-const POSITIONS: &str = "runi_positions";
+const CHECKPOINTS: &str = "runi_positions";
 
-/// The series in [`POSITIONS`] whose ID is the fingerprint of the key with which the keys of the rows are hashed.
+/// The writer ID in [`CHECKPOINTS`] whose ID is the fingerprint of the key with which the keys of the rows are hashed.
 pub(super) const MASK_KEY: &str = "mask key";
 
-/// The series in [`POSITIONS`] whose ID is the result of [`State::inherited`].
+/// The writer ID in [`CHECKPOINTS`] whose ID is the result of [`SqlTableState::inherited`].
 pub(super) const INHERITED: &str = "inherited";
 
-/// The series in [`POSITIONS`] that exists if Runi has left the table with rows.
+/// The writer ID in [`CHECKPOINTS`] that exists if Runi has left the table with rows.
 const HAS_ROWS: &str = "has rows";
 
-pub(super) fn exists(session: &mut dyn Session, address: &Address) -> io::Result<bool> {
-    Ok(session.describe(&address.own(POSITIONS))?.is_some())
+pub(super) fn exists(session: &mut dyn SqlSession, address: &TableAddress) -> io::Result<bool> {
+    Ok(session.describe(&address.own(CHECKPOINTS))?.is_some())
 }
 
-/// Creates the tables, unless they exist. [`POSITIONS`] is the last one, so it tells that all of them do.
-pub(super) fn create(session: &mut dyn Session, address: &Address) -> io::Result<()> {
+/// Creates the tables, unless they exist. [`CHECKPOINTS`] is the last one, so it tells that all of them do.
+pub(super) fn create(session: &mut dyn SqlSession, address: &TableAddress) -> io::Result<()> {
     if exists(session, address)? {
         return Ok(());
     }
@@ -52,7 +52,7 @@ pub(super) fn create(session: &mut dyn Session, address: &Address) -> io::Result
             format!("note {key} not null, primary key (target, series, note)"),
         ),
         (
-            POSITIONS,
+            CHECKPOINTS,
             format!("id bigint not null, bytes {text}, primary key (target, series)"),
         ),
     ];
@@ -63,25 +63,26 @@ pub(super) fn create(session: &mut dyn Session, address: &Address) -> io::Result
     })
 }
 
-/// The name of the batches of a sink, or of the positions and notes at a table.
-pub(super) fn series(series: &str, part: &str) -> String {
-    blake3::hash(format!("{series}\0{part}").as_bytes())
+/// The name of the batches of a sink, or of the checkpoints and markers at a table.
+pub(super) fn writer_id(writer_id: &str, part: &str) -> String {
+    blake3::hash(format!("{writer_id}\0{part}").as_bytes())
         .to_hex()
         .to_string()
 }
 
-/// A position that a load stores.
+/// A checkpoint that a load stores.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Position {
-    series: String,
+pub(super) struct SqlCheckpoint {
+    #[serde(rename = "series")]
+    writer_id: String,
     id: i64,
     base64: String,
 }
 
-impl Position {
-    pub(super) fn new(series: String, id: i64, bytes: &[u8]) -> Self {
+impl SqlCheckpoint {
+    pub(super) fn new(writer_id: String, id: i64, bytes: &[u8]) -> Self {
         Self {
-            series,
+            writer_id,
             id,
             base64: BASE64_STANDARD.encode(bytes),
         }
@@ -90,7 +91,7 @@ impl Position {
 
 /// A row of the log.
 #[derive(Debug)]
-pub(super) struct Logged {
+pub(super) struct LoggedLoad {
     /// It grows with each load of any table.
     pub(super) number: i64,
     /// Without those that were erased.
@@ -99,8 +100,8 @@ pub(super) struct Logged {
 }
 
 /// Reads loads from the log. `from` is the rest of the `select` after that word.
-fn logged(session: &mut dyn Session, from: &str) -> io::Result<Vec<Logged>> {
-    let load = |[number, rows, inputs, scenario]: [String; 4]| Logged {
+fn logged(session: &mut dyn SqlSession, from: &str) -> io::Result<Vec<LoggedLoad>> {
+    let load = |[number, rows, inputs, scenario]: [String; 4]| LoggedLoad {
         number: number.parse().unwrap_or_default(),
         rows: rows.parse().unwrap_or_default(),
         identity: (!inputs.is_empty()).then_some(BatchRecord { inputs, scenario }),
@@ -115,7 +116,7 @@ fn logged(session: &mut dyn Session, from: &str) -> io::Result<Vec<Logged>> {
 }
 
 /// What is stored about one table.
-pub(super) struct State {
+pub(super) struct SqlTableState {
     /// As a literal.
     target: String,
     table: String,
@@ -124,10 +125,10 @@ pub(super) struct State {
     positions: String,
 }
 
-impl State {
-    pub(super) fn of(session: &dyn Session, address: &Address) -> Self {
+impl SqlTableState {
+    pub(super) fn of(session: &dyn SqlSession, address: &TableAddress) -> Self {
         let [loads, intervals, positions] =
-            [LOADS, INTERVALS, POSITIONS].map(|name| session.name(&address.own(name)));
+            [LOADS, INTERVALS, CHECKPOINTS].map(|name| session.name(&address.own(name)));
         Self {
             target: literal(&address.target()),
             table: session.name(&address.table),
@@ -137,17 +138,17 @@ impl State {
         }
     }
 
-    /// The rows of one of the tables that belong to a series.
-    fn rows(&self, table: &str, series: &str) -> String {
+    /// The rows of one of the tables that belong to a writer.
+    fn rows(&self, table: &str, writer_id: &str) -> String {
         format!(
             "{table} where target = {} and series = {}",
             self.target,
-            literal(series)
+            literal(writer_id)
         )
     }
 
     /// Forgets an earlier table of this name. Its loads stay in the log, under a random name.
-    pub(super) fn forget(&self, session: &mut dyn Session) -> io::Result<()> {
+    pub(super) fn forget(&self, session: &mut dyn SqlSession) -> io::Result<()> {
         let own = format!("where target = {} and {}", self.target, session.is_held());
         // Its rows may be in a table with another name now, so the numbers of its loads must stay taken.
         session.define(&format!(
@@ -161,12 +162,12 @@ impl State {
     }
 
     /// Whether somebody else has removed all rows. In these systems, a table that was dropped and created again looks the same.
-    pub(super) fn was_emptied(&self, session: &mut dyn Session) -> io::Result<bool> {
-        Ok(self.position_id(session, HAS_ROWS)?.is_some() && !has_row(session, &self.table)?)
+    pub(super) fn was_emptied(&self, session: &mut dyn SqlSession) -> io::Result<bool> {
+        Ok(self.checkpoint_id(session, HAS_ROWS)?.is_some() && !has_row(session, &self.table)?)
     }
 
-    /// Stores what [`State::was_emptied`] needs. It follows each change of the table.
-    pub(super) fn note_rows(&self, session: &mut dyn Session) -> io::Result<()> {
+    /// Stores what [`SqlTableState::was_emptied`] needs. It follows each change of the table.
+    pub(super) fn record_rows(&self, session: &mut dyn SqlSession) -> io::Result<()> {
         let Self {
             positions,
             target,
@@ -181,7 +182,7 @@ impl State {
     }
 
     /// The number of the last load, or 0.
-    pub(super) fn last_number(&self, session: &mut dyn Session) -> io::Result<i64> {
+    pub(super) fn last_number(&self, session: &mut dyn SqlSession) -> io::Result<i64> {
         Ok(number(
             session,
             &format!(
@@ -193,50 +194,50 @@ impl State {
     }
 
     /// The greatest number that a load of any table has, or 0.
-    pub(super) fn greatest_number(&self, session: &mut dyn Session) -> io::Result<i64> {
+    pub(super) fn greatest_number(&self, session: &mut dyn SqlSession) -> io::Result<i64> {
         Ok(number(session, &format!("select max(number) from {}", self.loads))?.unwrap_or(0))
     }
 
     /// The greatest number of a load that the rows had before the first load under this name. The table must have the column [`LOAD`].
-    pub(super) fn inherited(&self, session: &mut dyn Session) -> io::Result<Option<i64>> {
+    pub(super) fn inherited(&self, session: &mut dyn SqlSession) -> io::Result<Option<i64>> {
         if self.last_number(session)? == 0 {
             return number(session, &format!("select max({LOAD}) from {}", self.table));
         }
-        self.position_id(session, INHERITED)
+        self.checkpoint_id(session, INHERITED)
     }
 
     pub(super) fn last_of(
         &self,
-        session: &mut dyn Session,
-        series: &str,
-    ) -> io::Result<Option<Logged>> {
+        session: &mut dyn SqlSession,
+        writer_id: &str,
+    ) -> io::Result<Option<LoggedLoad>> {
         Ok(logged(
             session,
             &format!(
                 "{} order by number desc limit 1",
-                self.rows(&self.loads, series)
+                self.rows(&self.loads, writer_id)
             ),
         )?
         .pop())
     }
 
-    /// The last load of a series from before the table was renamed or copied. A copy from another database can have its number by chance.
+    /// The last load of a writer from before the table was renamed or copied. A copy from another database can have its number by chance.
     pub(super) fn last_inherited(
         &self,
-        session: &mut dyn Session,
-        series: &str,
-    ) -> io::Result<Option<Logged>> {
+        session: &mut dyn SqlSession,
+        writer_id: &str,
+    ) -> io::Result<Option<LoggedLoad>> {
         let Some(inherited) = self.inherited(session)? else {
             return Ok(None);
         };
 
-        let of_series = format!("{} where series = {}", self.loads, literal(series));
+        let of_writer = format!("{} where series = {}", self.loads, literal(writer_id));
         let last = format!(
-            "select max(number) from {of_series} and number <= {inherited} group by target"
+            "select max(number) from {of_writer} and number <= {inherited} group by target"
         );
         for load in logged(
             session,
-            &format!("{of_series} and number in ({last}) order by number desc"),
+            &format!("{of_writer} and number in ({last}) order by number desc"),
         )? {
             if has_row(
                 session,
@@ -251,7 +252,7 @@ impl State {
     /// Whether one of the loads after the number `after` has this ID.
     pub(super) fn has_load(
         &self,
-        session: &mut dyn Session,
+        session: &mut dyn SqlSession,
         id: &str,
         after: i64,
     ) -> io::Result<bool> {
@@ -268,11 +269,11 @@ impl State {
 
     pub(super) fn log(
         &self,
-        session: &mut dyn Session,
-        series: &str,
+        session: &mut dyn SqlSession,
+        writer_id: &str,
         id: &str,
         run: &str,
-        load: &Logged,
+        load: &LoggedLoad,
     ) -> io::Result<()> {
         let (inputs, scenario) = load
             .identity
@@ -281,7 +282,7 @@ impl State {
         let now = chrono::DateTime::<chrono::Utc>::from(std::time::SystemTime::now())
             .format("%Y-%m-%d %H:%M:%SZ")
             .to_string();
-        let texts = [series, id, inputs, scenario, run, &now]
+        let texts = [writer_id, id, inputs, scenario, run, &now]
             .map(literal)
             .join(", ");
         session.execute(&format!(
@@ -290,10 +291,10 @@ impl State {
         ))
     }
 
-    /// Notes that a load has lost rows, so that a later run can still replace the others.
+    /// Records that a load has lost rows, so that a later run can still replace the others.
     pub(super) fn erased(
         &self,
-        session: &mut dyn Session,
+        session: &mut dyn SqlSession,
         load: i64,
         rows: usize,
     ) -> io::Result<()> {
@@ -303,25 +304,28 @@ impl State {
         ))
     }
 
-    pub(super) fn position_id(
+    pub(super) fn checkpoint_id(
         &self,
-        session: &mut dyn Session,
-        series: &str,
+        session: &mut dyn SqlSession,
+        writer_id: &str,
     ) -> io::Result<Option<i64>> {
         number(
             session,
-            &format!("select id from {}", self.rows(&self.positions, series)),
+            &format!("select id from {}", self.rows(&self.positions, writer_id)),
         )
     }
 
-    pub(super) fn position(
+    pub(super) fn checkpoint(
         &self,
-        session: &mut dyn Session,
-        series: &str,
+        session: &mut dyn SqlSession,
+        writer_id: &str,
     ) -> io::Result<Option<Vec<u8>>> {
         let found = texts(
             session,
-            &format!("select bytes from {}", self.rows(&self.positions, series)),
+            &format!(
+                "select bytes from {}",
+                self.rows(&self.positions, writer_id)
+            ),
         )?;
         found
             .first()
@@ -331,44 +335,52 @@ impl State {
 
     pub(super) fn store(
         &self,
-        session: &mut dyn Session,
-        Position { series, id, base64 }: &Position,
+        session: &mut dyn SqlSession,
+        SqlCheckpoint {
+            writer_id,
+            id,
+            base64,
+        }: &SqlCheckpoint,
     ) -> io::Result<()> {
         session.execute(&format!(
             "delete from {}",
-            self.rows(&self.positions, series)
+            self.rows(&self.positions, writer_id)
         ))?;
         session.execute(&format!(
             "insert into {} values ({}, {}, {id}, {})",
             self.positions,
             self.target,
-            literal(series),
+            literal(writer_id),
             literal(base64)
         ))
     }
 
-    pub(super) fn notes(&self, session: &mut dyn Session, series: &str) -> io::Result<Vec<String>> {
+    pub(super) fn markers(
+        &self,
+        session: &mut dyn SqlSession,
+        writer_id: &str,
+    ) -> io::Result<Vec<String>> {
         Ok(texts(
             session,
-            &format!("select note from {}", self.rows(&self.intervals, series)),
+            &format!("select note from {}", self.rows(&self.intervals, writer_id)),
         )?
         .into_iter()
-        .map(|[note]| note)
+        .map(|[marker]| marker)
         .collect())
     }
 
-    pub(super) fn add_note(
+    pub(super) fn add_marker(
         &self,
-        session: &mut dyn Session,
-        series: &str,
-        note: &str,
+        session: &mut dyn SqlSession,
+        writer_id: &str,
+        marker: &str,
     ) -> io::Result<()> {
         if has_row(
             session,
             &format!(
                 "{} and note = {}",
-                self.rows(&self.intervals, series),
-                literal(note)
+                self.rows(&self.intervals, writer_id),
+                literal(marker)
             ),
         )? {
             return Ok(());
@@ -377,8 +389,8 @@ impl State {
             "insert into {} values ({}, {}, {})",
             self.intervals,
             self.target,
-            literal(series),
-            literal(note)
+            literal(writer_id),
+            literal(marker)
         ))
     }
 }

@@ -1,52 +1,56 @@
 //! Connects these databases to the shared [two-phase commit](crate::common::transaction).
 
-use super::load::{Load, Table};
-use super::session::{Access, Session};
-use super::site::Address;
-use super::{Shared, read};
+use super::load::{LockedTable, SqlLoad};
+use super::session::{SessionAccess, SqlSession};
+use super::site::TableAddress;
+use super::{SqlConnectorState, read};
 use crate::common::transaction::{TransactionDriver, TransactionKey};
 use runi_io::StorageError;
-use runi_io::sink::Ending;
+use runi_io::sink::CommitOutcome;
 
-impl TransactionDriver for Shared {
-    type Change = Load;
-    type Connection = Box<dyn Session>;
+impl TransactionDriver for SqlConnectorState {
+    type Change = SqlLoad;
+    type Connection = Box<dyn SqlSession>;
 
-    fn id(load: &Load) -> String {
+    fn id(load: &SqlLoad) -> String {
         load.id.clone()
     }
 
-    fn table(load: &Load) -> &str {
+    fn table(load: &SqlLoad) -> &str {
         &load.location.path
     }
 
-    fn key(&self, load: &Load) -> Result<TransactionKey, StorageError> {
-        let site = self.writable(&Address::of(&load.location)?)?;
+    fn key(&self, load: &SqlLoad) -> Result<TransactionKey, StorageError> {
+        let site = self.writable(&TableAddress::of(&load.location)?)?;
         Ok(TransactionKey {
             database: site.key,
             run: load.run.clone(),
         })
     }
 
-    fn begin(&self, load: &Load) -> Result<Self::Connection, StorageError> {
-        let site = self.writable(&Address::of(&load.location)?)?;
-        self.connect(&site, Access::Write)
+    fn begin(&self, load: &SqlLoad) -> Result<Self::Connection, StorageError> {
+        let site = self.writable(&TableAddress::of(&load.location)?)?;
+        self.connect(&site, SessionAccess::Write)
     }
 
-    fn replay(&self, session: &mut Self::Connection, load: &Load) -> Result<Ending, StorageError> {
-        let address = Address::of(&load.location)?;
-        Table::hold(&mut **session, &address)
+    fn replay(
+        &self,
+        session: &mut Self::Connection,
+        load: &SqlLoad,
+    ) -> Result<CommitOutcome, StorageError> {
+        let address = TableAddress::of(&load.location)?;
+        LockedTable::hold(&mut **session, &address)
             .and_then(|mut table| load.repeat(&mut table, &self.root))
             .map_err(address.failed("write"))
     }
 
-    fn commit(mut session: Self::Connection, load: &Load) -> Result<(), StorageError> {
-        let address = Address::of(&load.location)?;
+    fn commit(mut session: Self::Connection, load: &SqlLoad) -> Result<(), StorageError> {
+        let address = TableAddress::of(&load.location)?;
         session.commit().map_err(address.failed("write"))
     }
 
-    fn invalidate(&self, load: &Load) {
-        if let Ok(address) = Address::of(&load.location)
+    fn invalidate(&self, load: &SqlLoad) {
+        if let Ok(address) = TableAddress::of(&load.location)
             && let Ok(site) = self.writable(&address)
         {
             read::forget(self, &site, &address);

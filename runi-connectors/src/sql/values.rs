@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 const BATCH_ROWS: usize = 1024;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Value<'a> {
+pub(super) enum BoundValue<'a> {
     Null,
     Integer(i64),
     Float(f64),
@@ -44,7 +44,7 @@ pub(super) fn each_batch(
 pub(super) fn each_row(
     rows: &StagedRows<'_>,
     utc: &str,
-    mut each: impl FnMut(&[Value<'_>]) -> io::Result<()>,
+    mut each: impl FnMut(&[BoundValue<'_>]) -> io::Result<()>,
 ) -> io::Result<()> {
     each_batch(rows.path, |batch| {
         if rows.interrupt.load(Relaxed) {
@@ -70,13 +70,13 @@ pub(super) fn each_row(
 }
 
 /// `column` is a result of [`simple`].
-fn value(column: &ArrayRef, row: usize) -> Value<'_> {
+fn value(column: &ArrayRef, row: usize) -> BoundValue<'_> {
     match column.data_type() {
-        _ if column.is_null(row) => Value::Null,
-        DataType::Int64 => Value::Integer(column.as_primitive::<Int64Type>().value(row)),
-        DataType::Float64 => Value::Float(column.as_primitive::<Float64Type>().value(row)),
-        DataType::Binary => Value::Bytes(column.as_binary::<i32>().value(row)),
-        _ => Value::Text(column.as_string::<i32>().value(row)),
+        _ if column.is_null(row) => BoundValue::Null,
+        DataType::Int64 => BoundValue::Integer(column.as_primitive::<Int64Type>().value(row)),
+        DataType::Float64 => BoundValue::Float(column.as_primitive::<Float64Type>().value(row)),
+        DataType::Binary => BoundValue::Bytes(column.as_binary::<i32>().value(row)),
+        _ => BoundValue::Text(column.as_string::<i32>().value(row)),
     }
 }
 

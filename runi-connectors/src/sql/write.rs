@@ -1,16 +1,16 @@
 //! Stages the rows of a sink in a file of the workspace, from which a transaction copies them later.
 
-use super::Shared;
-use super::changes::Changes;
-use super::claim::Claim;
-use super::load::{Load, Table};
-use super::session::{Access, LOAD, Session, has_row};
-use super::site::{Address, Site};
+use super::SqlConnectorState;
+use super::changes::SqlChanges;
+use super::load::{LockedTable, SqlLoad};
+use super::output_lock::SqlTableLock;
+use super::session::{LOAD, SessionAccess, SqlSession, has_row};
+use super::site::{DatabaseEndpoint, TableAddress};
 use crate::common::staged;
 use crate::common::transaction::{RunTransaction, TransactionDriver};
 use arrow::datatypes::FieldRef;
 use runi_io::StorageError;
-use runi_io::sink::{Batch, Published, Sink, SinkSpec};
+use runi_io::sink::{BatchIdentity, CommittedOutput, SinkSpec, SinkWriter};
 use runi_io::types::from_arrow;
 use runi_model::ir::WriteMode;
 use runi_model::schema::Column;
@@ -18,23 +18,23 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-struct Stage {
-    shared: Arc<Shared>,
-    address: Address,
-    site: Site,
-    load: Load,
+struct SqlStagedLoad {
+    shared: Arc<SqlConnectorState>,
+    address: TableAddress,
+    site: DatabaseEndpoint,
+    load: SqlLoad,
     interrupt: Arc<AtomicBool>,
     /// It has the changes of the load after they are prepared. They are undone when its last sink is dropped without a commit.
-    transaction: Option<Arc<RunTransaction<Box<dyn Session>>>>,
-    claim: Arc<Claim>,
+    transaction: Option<Arc<RunTransaction<Box<dyn SqlSession>>>>,
+    output_lock: Arc<SqlTableLock>,
 }
 
-/// Claims a table, and checks that it can take the rows.
+/// Locks a table, and checks that it can take the rows.
 pub(super) fn open(
     spec: &SinkSpec<'_>,
-    shared: &Arc<Shared>,
-) -> Result<Box<dyn Sink<Load>>, StorageError> {
-    let address = Address::of(spec.location)?;
+    shared: &Arc<SqlConnectorState>,
+) -> Result<Box<dyn SinkWriter<SqlLoad>>, StorageError> {
+    let address = TableAddress::of(spec.location)?;
     if matches!(spec.mode, WriteMode::History { .. }) {
         return Err(StorageError::sink(
             spec.name,
@@ -67,16 +67,16 @@ pub(super) fn open(
         .iter()
         .map(column)
         .collect::<Result<_, _>>()?;
-    let changes = Changes {
+    let changes = SqlChanges {
         columns,
         mode: spec.mode.clone(),
         key_is_unique: spec.key_is_unique,
     };
 
     let site = shared.writable(&address)?;
-    let claim = Claim::take(shared, &site, &address)?;
+    let output_lock = SqlTableLock::take(shared, &site, &address)?;
     if let Some(site) = shared.existing(&address)? {
-        let mut session = shared.connect_until(&site, Access::Read, &spec.interrupt)?;
+        let mut session = shared.connect_until(&site, SessionAccess::Read, &spec.interrupt)?;
         let name = session.name(&address.table);
         if let Some(target) = session
             .describe(&address.table)
@@ -101,18 +101,18 @@ pub(super) fn open(
     let (writer, directory, file) = staged::create(spec, &shared.root)?;
     let (shared, load, interrupt) = (
         Arc::clone(shared),
-        Load::new(spec, changes, file),
+        SqlLoad::new(spec, changes, file),
         Arc::clone(&spec.interrupt),
     );
     let shown = address.shown.clone();
-    let mut stage = Stage {
+    let mut stage = SqlStagedLoad {
         shared,
         address,
         site,
         load,
         interrupt,
         transaction: None,
-        claim,
+        output_lock,
     };
     Ok(staged::sink(
         writer,
@@ -123,7 +123,10 @@ pub(super) fn open(
 }
 
 /// For `map_err`: what the table does not accept is an error of the sink, and everything else one of the environment.
-fn failed<'a>(sink: &'a str, address: &'a Address) -> impl FnOnce(io::Error) -> StorageError + 'a {
+fn failed<'a>(
+    sink: &'a str,
+    address: &'a TableAddress,
+) -> impl FnOnce(io::Error) -> StorageError + 'a {
     move |error| {
         if error.kind() == ErrorKind::InvalidData {
             StorageError::sink(sink, error.to_string())
@@ -133,26 +136,30 @@ fn failed<'a>(sink: &'a str, address: &'a Address) -> impl FnOnce(io::Error) -> 
     }
 }
 
-impl Stage {
-    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<Load, StorageError> {
-        let Stage {
+impl SqlStagedLoad {
+    fn prepare(
+        &mut self,
+        written: &CommittedOutput,
+        batch: &BatchIdentity,
+    ) -> Result<SqlLoad, StorageError> {
+        let SqlStagedLoad {
             shared,
             address,
             site,
             load,
             interrupt,
             transaction,
-            claim,
+            output_lock,
         } = self;
         (load.rows, load.digest) = (written.rows, written.digest.clone());
-        claim.check().map_err(address.failed("write"))?;
+        output_lock.check().map_err(address.failed("write"))?;
 
         *transaction = Some(shared.transactions.prepare(
             shared.key(load)?,
             load.id.clone(),
-            || shared.connect_until(site, Access::Write, interrupt),
+            || shared.connect_until(site, SessionAccess::Write, interrupt),
             |session| {
-                Table::hold(&mut **session, address)
+                LockedTable::hold(&mut **session, address)
                     .and_then(|mut table| load.prepare(&mut table, batch, &shared.root, interrupt))
                     .map_err(failed(&load.sink, address))
             },

@@ -5,15 +5,15 @@ use crate::contract::{self, MakeEngine};
 use crate::feature::{self, FeatureSet};
 use crate::plans::ComparedPlans;
 use crate::policy;
-use crate::report::{Diff, Status};
-use crate::request::Pair;
+use crate::report::{ItemStatus, WorkspaceDiff};
+use crate::request::SidePair;
 use crate::scenario_change::{ScenarioChange, located_accepts};
 use crate::side::{ParsedContract, ParsedFiles};
 use runi_lang::ast::FeatureFile;
 use runi_lang::workspace::manifest;
 use runi_model::compatibility::CompatibilitySettings;
-use runi_model::contract::{Accept, Contract};
-use runi_model::diagnostic::Place;
+use runi_model::contract::{AcceptedChange, Contract};
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct DraftItemDiff {
     pub(super) item: ChangedItem,
-    pub(super) status: Status,
+    pub(super) status: ItemStatus,
     pub(super) paths: [Option<Arc<str>>; 2],
     /// The old and the new contract, if the item is a contract.
     pub(super) contracts: [Option<ParsedContract>; 2],
     /// The `@accept` tags of a scenario or step. Those of a contract are part of the contract.
-    pub(super) accepted: Vec<(Accept, Place)>,
+    pub(super) accepted: Vec<(AcceptedChange, DiagnosticSpan)>,
     pub(super) changes: Vec<ItemChange>,
 }
 
@@ -79,15 +79,15 @@ fn contract_draft(
             };
             match (changes.is_empty(), old.path == new.path) {
                 (true, true) => return None,
-                (true, false) => (Status::Moved, changes),
-                (false, _) => (Status::Changed, changes),
+                (true, false) => (ItemStatus::Moved, changes),
+                (false, _) => (ItemStatus::Changed, changes),
             }
         }
         [Some(old), None] if !after.may_contain(&item, &old.path) => {
-            (Status::Removed, vec![contract::removed(&old.located())])
+            (ItemStatus::Removed, vec![contract::removed(&old.located())])
         }
         [None, Some(new)] if !before.may_contain(&item, &new.path) => {
-            (Status::Added, vec![contract::added(&new.located())])
+            (ItemStatus::Added, vec![contract::added(&new.located())])
         }
         _ => return None,
     };
@@ -140,12 +140,12 @@ pub(super) fn features(
         let paths = [old_paths.get(&item).cloned(), new_paths.get(&item).cloned()];
         let (status, may_exist) = match &paths {
             [None, path] => (
-                Status::Added,
+                ItemStatus::Added,
                 path.as_ref()
                     .is_some_and(|path| before.may_contain(&item, path)),
             ),
-            [Some(path), None] => (Status::Removed, after.may_contain(&item, path)),
-            [Some(_), Some(_)] => (Status::Changed, false),
+            [Some(path), None] => (ItemStatus::Removed, after.may_contain(&item, path)),
+            [Some(_), Some(_)] => (ItemStatus::Changed, false),
         };
         if may_exist {
             continue;
@@ -190,7 +190,10 @@ fn paths_by_item(parsed: &ParsedFiles) -> BTreeMap<ChangedItem, Arc<str>> {
 }
 
 /// The `@accept` tags of a scenario or step. `None` if this version does not have the item.
-fn accepts(parsed: &ParsedFiles, item: &ChangedItem) -> Option<Vec<(Accept, Place)>> {
+fn accepts(
+    parsed: &ParsedFiles,
+    item: &ChangedItem,
+) -> Option<Vec<(AcceptedChange, DiagnosticSpan)>> {
     parsed.features.iter().find_map(|(path, feature)| {
         let accepted = match item.kind {
             ItemKind::Scenario => {
@@ -214,7 +217,7 @@ fn accepts(parsed: &ParsedFiles, item: &ChangedItem) -> Option<Vec<(Accept, Plac
 }
 
 /// The changed settings. Also adds the texts of their files to the diff.
-pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<DraftItemDiff> {
+pub(super) fn settings(pair: &SidePair, diff: &mut WorkspaceDiff) -> Option<DraftItemDiff> {
     let changes = policy::compare(pair);
     if changes.is_empty() {
         return None;
@@ -248,7 +251,7 @@ pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<DraftItemDiff> {
     let accepted = policy::accepts(pair);
     Some(DraftItemDiff {
         item: pair.workspace_item(),
-        status: Status::Changed,
+        status: ItemStatus::Changed,
         paths,
         contracts: [None, None],
         accepted,
@@ -276,9 +279,9 @@ pub(super) fn add_scenario_changes(drafts: &mut Vec<DraftItemDiff>, changes: &[S
         drafts.push(DraftItemDiff {
             item: change.item.clone(),
             status: if paths[0].is_none() {
-                Status::Added
+                ItemStatus::Added
             } else {
-                Status::Changed
+                ItemStatus::Changed
             },
             paths,
             contracts: [None, None],

@@ -4,22 +4,22 @@ use super::CompareOptions;
 use super::draft::DraftItemDiff;
 use crate::change::{FileSpan, ItemKind};
 use crate::contract::find_nested_field;
-use crate::finding::Finding;
+use crate::finding::DiffFinding;
 use crate::git::{CodeOwners, GitTag};
 use crate::history::{self, TaggedContract};
 use crate::judge::{CompatibilityJudge, EarlierVersion, ItemChanges};
 use crate::policy;
-use crate::report::{Diff, ItemDiff};
-use crate::request::{Pair, RequestError};
+use crate::report::{ItemDiff, WorkspaceDiff};
+use crate::request::{RequestError, SidePair};
 use crate::side::{ParsedContract, ParsedFiles};
 use runi_model::compatibility::rules::X006;
-use runi_model::contract::History;
+use runi_model::contract::CompatibilityHistory;
 use runi_model::diagnostic::{Diagnostic, TextRange, TextSize};
 use std::sync::Arc;
 
 /// What the items of a comparison share.
 pub(super) struct DraftJudge<'a> {
-    pub(super) pair: &'a Pair,
+    pub(super) pair: &'a SidePair,
     pub(super) options: &'a CompareOptions<'a>,
     pub(super) owners: CodeOwners,
     pub(super) before: &'a ParsedFiles,
@@ -27,7 +27,7 @@ pub(super) struct DraftJudge<'a> {
     /// The errors that only the new version has.
     pub(super) errors: &'a [Diagnostic],
     /// The tags that each history includes. Many contracts have the same history.
-    pub(super) tags: Vec<(History, Vec<GitTag>)>,
+    pub(super) tags: Vec<(CompatibilityHistory, Vec<GitTag>)>,
 }
 
 impl DraftJudge<'_> {
@@ -38,7 +38,7 @@ impl DraftJudge<'_> {
     pub(super) fn judge(
         &mut self,
         draft: DraftItemDiff,
-        diff: &mut Diff,
+        diff: &mut WorkspaceDiff,
     ) -> Result<(), RequestError> {
         let DraftItemDiff {
             item,
@@ -140,12 +140,8 @@ impl DraftJudge<'_> {
     }
 
     /// Replaces the help of the findings if the file at `path` does not compile.
-    fn point_to_compile_error(&self, path: &str, findings: &mut [Finding]) {
-        if let Some(problem) = self
-            .errors
-            .iter()
-            .find(|problem| problem.place.path == path)
-        {
+    fn point_to_compile_error(&self, path: &str, findings: &mut [DiffFinding]) {
+        if let Some(problem) = self.errors.iter().find(|problem| problem.span.path == path) {
             // The findings may only be consequences of the error, so they should not be approved.
             for finding in findings
                 .iter_mut()
@@ -158,7 +154,7 @@ impl DraftJudge<'_> {
     }
 
     /// Narrows the spans of changes inside a nested type to the field that changed.
-    fn narrow_spans(&self, findings: &mut [Finding], diff: &Diff) {
+    fn narrow_spans(&self, findings: &mut [DiffFinding], diff: &WorkspaceDiff) {
         for change in findings.iter_mut().map(|finding| &mut finding.change) {
             let old_text = |path: &str| {
                 diff.sources_before
@@ -175,7 +171,7 @@ impl DraftJudge<'_> {
     /// The tagged versions of a contract that its history includes.
     fn earlier_versions(
         &mut self,
-        history: History,
+        history: CompatibilityHistory,
         name: &str,
         path: &str,
         problems: &mut Vec<Diagnostic>,
@@ -183,7 +179,7 @@ impl DraftJudge<'_> {
         let (Some(repository), Some(base), true) = (
             &self.pair.repository,
             &self.pair.base_commit,
-            history != History::Last,
+            history != CompatibilityHistory::Last,
         ) else {
             return Ok(Vec::new());
         };
@@ -200,7 +196,7 @@ impl DraftJudge<'_> {
 }
 
 /// Locates findings about versions that are too low at the `@version`, or else at the contract's name.
-fn locate_versions(findings: &mut [Finding], contract: &ParsedContract) {
+fn locate_versions(findings: &mut [DiffFinding], contract: &ParsedContract) {
     for change in findings
         .iter_mut()
         .map(|finding| &mut finding.change)

@@ -7,14 +7,14 @@ use super::MakeEngine;
 use runi_model::contract::{Contract, Field};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
-    Canonical, Relation, SqlEngine, common_relation, replace_names, same_tokens,
+    CanonicalSql, SqlEngine, SqlEquivalence, common_relation, replace_names, same_tokens,
 };
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The canonical forms of a condition, with the types of the old and of the new version.
-type CanonicalForms = [Option<Canonical>; 2];
+type CanonicalForms = [Option<CanonicalSql>; 2];
 
 /// The conditions of two versions of a contract. Canonical forms are computed on demand and cached.
 pub(super) struct ConditionCache<'a> {
@@ -52,14 +52,14 @@ impl<'a> ConditionCache<'a> {
     }
 
     /// How the condition of a new rule relates to that of an old one.
-    pub(super) fn relate(&self, old: usize, new: usize) -> Relation {
+    pub(super) fn relate(&self, old: usize, new: usize) -> SqlEquivalence {
         if self.is_same_text(old, new) {
-            return Relation::Same;
+            return SqlEquivalence::Same;
         }
         let (Some(old), Some(new)) = (self.forms(0, old), self.forms(1, new)) else {
-            return Relation::Different;
+            return SqlEquivalence::Different;
         };
-        let relation = |old: &Option<Canonical>, new: &Option<Canonical>| {
+        let relation = |old: &Option<CanonicalSql>, new: &Option<CanonicalSql>| {
             Some(old.as_ref()?.relate(new.as_ref()?))
         };
         common_relation([relation(&old[0], &new[0]), relation(&old[1], &new[1])])
@@ -97,7 +97,7 @@ impl<'a> ConditionCache<'a> {
         ) else {
             return false;
         };
-        old.relate(&new) == Relation::Same
+        old.relate(&new) == SqlEquivalence::Same
     }
 
     /// Whether no existing row can violate a new rule, because the rule reads only new optional fields and accepts null for them.
@@ -131,7 +131,7 @@ impl<'a> ConditionCache<'a> {
         ["true", "cast(null as boolean)", "null"]
             .into_iter()
             .filter_map(form)
-            .any(|accepted| accepted.relate(&result) == Relation::Same)
+            .any(|accepted| accepted.relate(&result) == SqlEquivalence::Same)
     }
 
     fn engine(&self) -> &Arc<dyn SqlEngine> {

@@ -5,10 +5,10 @@ use super::bounds::{BoundShift, RangeLimits, compare_numbers};
 use super::keys::primary_key;
 use super::pattern::{self, PatternDifference};
 use crate::text::code_or_unset;
-use runi_model::compatibility::Verdict::{Compatible, Review};
+use runi_model::compatibility::CompatibilityVerdict::{Compatible, Review};
 use runi_model::compatibility::rules;
 use runi_model::contract::{Contract, Field, OnFail, ValueRange};
-use runi_model::probe::{Question, RuleName};
+use runi_model::probe::{ProbeQuery, RuleName};
 use runi_model::sql::same_tokens;
 use runi_model::types::DataType;
 
@@ -27,8 +27,8 @@ pub(super) fn compare(cx: &mut ContractComparison<'_>, old: &Field, new: &Field)
 }
 
 /// The question how many rows violate one of the new rules of a field.
-fn violations(field: &str, rule: &str) -> Question {
-    Question::Broken {
+fn violations(field: &str, rule: &str) -> ProbeQuery {
+    ProbeQuery::Broken {
         rules: vec![RuleName {
             field: field.to_owned(),
             rule: rule.to_owned(),
@@ -76,7 +76,7 @@ fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         new.is_required() || new_in_key,
     ) {
         (false, true) => {
-            let question = Question::Nulls {
+            let question = ProbeQuery::Nulls {
                 column: old.name.clone(),
             };
             let policy = policy(cx.new.contract, new, new_in_key);

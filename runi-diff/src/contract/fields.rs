@@ -3,7 +3,7 @@
 use super::tags::is_sooner;
 use super::{ContractComparison, constraints, governance, policies, types};
 use crate::text::{listed, shortened};
-use runi_model::compatibility::Verdict::{Breaking, Compatible, Review};
+use runi_model::compatibility::CompatibilityVerdict::{Breaking, Compatible, Review};
 use runi_model::compatibility::rules;
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::scalar::Date;

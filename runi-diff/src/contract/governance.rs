@@ -3,7 +3,7 @@
 use super::ContractComparison;
 use super::bounds::compare_numbers;
 use crate::text::{code_or_unset, listed};
-use runi_model::compatibility::Verdict::{Compatible, Review};
+use runi_model::compatibility::CompatibilityVerdict::{Compatible, Review};
 use runi_model::compatibility::rules;
 use runi_model::contract::{Classification, Field, Mask};
 use std::cmp::Ordering;

@@ -3,10 +3,10 @@
 use super::ContractComparison;
 use super::policies::{self, PolicyOwner};
 use crate::text::tag_key;
-use runi_model::compatibility::Verdict::{Breaking, Compatible, Review};
+use runi_model::compatibility::CompatibilityVerdict::{Breaking, Compatible, Review};
 use runi_model::compatibility::rules;
-use runi_model::contract::{Contract, Duplicates, Key, Reference};
-use runi_model::probe::{Question, RuleName};
+use runi_model::contract::{Contract, DuplicatePolicy, ForeignKey, UniqueKey};
+use runi_model::probe::{ProbeQuery, RuleName};
 use std::collections::{BTreeMap, BTreeSet};
 
 type KeyColumnSet = BTreeSet<String>;
@@ -21,7 +21,7 @@ fn written(columns: &[String]) -> String {
     format!("`({})`", columns.join(", "))
 }
 
-pub(super) fn primary_key(contract: &Contract) -> Option<&Key> {
+pub(super) fn primary_key(contract: &Contract) -> Option<&UniqueKey> {
     contract.keys.iter().find(|key| key.primary)
 }
 
@@ -36,7 +36,7 @@ fn primary(cx: &mut ContractComparison<'_>) {
             )
             .at_tag("@key")
             .verdicts(Compatible, Breaking)
-            .question(Question::Key {
+            .question(ProbeQuery::Key {
                 columns: new.columns.clone(),
             })
             .policy(new.on_fail);
@@ -74,7 +74,7 @@ fn primary(cx: &mut ContractComparison<'_>) {
         )
         .at_tag("@key")
         .columns(&old.columns)
-        .question(Question::Key {
+        .question(ProbeQuery::Key {
             columns: new.columns.clone(),
         });
     } else if renamed != new.columns {
@@ -101,8 +101,14 @@ fn primary(cx: &mut ContractComparison<'_>) {
     policies::compare(cx, old.on_fail, new.on_fail, owner);
 }
 
-fn duplicates(cx: &mut ContractComparison<'_>, old: &Key, new: &Key, tag: &str, what: &str) {
-    let word = |key: &Key| match &key.order {
+fn duplicates(
+    cx: &mut ContractComparison<'_>,
+    old: &UniqueKey,
+    new: &UniqueKey,
+    tag: &str,
+    what: &str,
+) {
+    let word = |key: &UniqueKey| match &key.order {
         Some(order) => format!("{}, order={order}", key.duplicates.as_str()),
         None => key.duplicates.as_str().to_owned(),
     };
@@ -115,7 +121,7 @@ fn duplicates(cx: &mut ContractComparison<'_>, old: &Key, new: &Key, tag: &str, 
         .report(&rules::K004, "", message)
         .at_tag(tag)
         .columns(&old.columns);
-    if new.duplicates != Duplicates::RejectAll {
+    if new.duplicates != DuplicatePolicy::RejectAll {
         change.verdicts(Review, Compatible);
     }
 }
@@ -123,14 +129,14 @@ fn duplicates(cx: &mut ContractComparison<'_>, old: &Key, new: &Key, tag: &str, 
 /// The unique sets of columns in one version, under their new names.
 struct UniqueSets<'c> {
     contract: &'c Contract,
-    primary: Option<(KeyColumnSet, &'c Key)>,
+    primary: Option<(KeyColumnSet, &'c UniqueKey)>,
     /// All others, each with the key of its tag. `@unique` on a field is a set of one column.
-    others: BTreeMap<KeyColumnSet, (&'c Key, String)>,
+    others: BTreeMap<KeyColumnSet, (&'c UniqueKey, String)>,
 }
 
 impl<'c> UniqueSets<'c> {
     fn new(contract: &'c Contract, new_name: impl Fn(&str) -> String) -> Self {
-        let set = |key: &Key| -> KeyColumnSet {
+        let set = |key: &UniqueKey| -> KeyColumnSet {
             key.columns.iter().map(|column| new_name(column)).collect()
         };
         let mut others = BTreeMap::new();
@@ -156,14 +162,14 @@ impl<'c> UniqueSets<'c> {
 
     /// Whether these rules already reject every row that another one rejects. Every superset of a unique set is unique, but the rules must
     /// also have the same effect on duplicates.
-    fn implies(&self, columns: &KeyColumnSet, (key, contract): (&Key, &Contract)) -> bool {
-        let policy = |key: &Key, contract: &Contract| key.on_fail.unwrap_or(contract.on_fail);
+    fn implies(&self, columns: &KeyColumnSet, (key, contract): (&UniqueKey, &Contract)) -> bool {
+        let policy = |key: &UniqueKey, contract: &Contract| key.on_fail.unwrap_or(contract.on_fail);
         let others = self.others.iter().map(|(set, (key, _))| (set, *key));
         others
             .chain(self.primary.iter().map(|(set, key)| (set, *key)))
             .any(|(set, own)| {
-                let rejects_all = own.duplicates == Duplicates::RejectAll
-                    || key.duplicates != Duplicates::RejectAll;
+                let rejects_all = own.duplicates == DuplicatePolicy::RejectAll
+                    || key.duplicates != DuplicatePolicy::RejectAll;
                 set.is_subset(columns)
                     && rejects_all
                     && policy(own, self.contract) >= policy(key, contract)
@@ -204,7 +210,7 @@ fn unique(cx: &mut ContractComparison<'_>) {
         )
         .at_tag(tag)
         .columns(&key.columns)
-        .question(Question::Duplicates { columns: old_names })
+        .question(ProbeQuery::Duplicates { columns: old_names })
         .policy(key.on_fail);
     }
 
@@ -238,18 +244,18 @@ fn unique(cx: &mut ContractComparison<'_>) {
 
 fn references(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
-    let target = |reference: &Reference| format!("`{}.{}`", reference.contract, reference.target);
+    let target = |reference: &ForeignKey| format!("`{}.{}`", reference.contract, reference.target);
     let tag = |index: usize| tag_key("@references", index);
-    let rule_name = |reference: &Reference| RuleName {
+    let rule_name = |reference: &ForeignKey| RuleName {
         field: reference.column.clone(),
         rule: "references".to_owned(),
     };
-    let is_same = |old: &Reference, new: &Reference, cx: &ContractComparison<'_>| {
+    let is_same = |old: &ForeignKey, new: &ForeignKey, cx: &ContractComparison<'_>| {
         cx.new_name(&old.column) == new.column
             && (&old.contract, &old.target) == (&new.contract, &new.target)
     };
 
-    let mut removed: Vec<(usize, &Reference)> = Vec::new();
+    let mut removed: Vec<(usize, &ForeignKey)> = Vec::new();
     for (index, reference) in old.references.iter().enumerate() {
         let Some(new) = new
             .references
@@ -274,7 +280,7 @@ fn references(cx: &mut ContractComparison<'_>) {
             continue;
         }
         let column = &reference.column;
-        let question = Question::Broken {
+        let question = ProbeQuery::Broken {
             rules: vec![rule_name(reference)],
         };
 

@@ -25,9 +25,9 @@ pub(super) use type_text::find_nested_field;
 use super::change::{ChangedItem, FileSpan, ItemChange};
 use runi_lang::ast::ItemSpans;
 use runi_model::compatibility::rules;
-use runi_model::compatibility::{Rule, Verdict};
+use runi_model::compatibility::{CompatibilityRule, CompatibilityVerdict};
 use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::probe::Question;
+use runi_model::probe::ProbeQuery;
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -167,7 +167,7 @@ impl<'a> ContractComparison<'a> {
     /// Adds a change. The returned builder sets its optional parts.
     fn report(
         &mut self,
-        rule: &'static Rule,
+        rule: &'static CompatibilityRule,
         part: impl Into<String>,
         message: impl Into<String>,
     ) -> ChangeBuilder<'_, 'a> {
@@ -179,7 +179,7 @@ impl<'a> ContractComparison<'a> {
     /// Adds a change of a field's tag. On a side without the tag, its location is the field.
     fn report_tag(
         &mut self,
-        rule: &'static Rule,
+        rule: &'static CompatibilityRule,
         old: &Field,
         new: &Field,
         tag: &str,
@@ -251,7 +251,7 @@ impl ChangeBuilder<'_, '_> {
     }
 
     /// Overrides the rule's verdicts.
-    fn verdicts(self, consumer: Verdict, producer: Verdict) -> Self {
+    fn verdicts(self, consumer: CompatibilityVerdict, producer: CompatibilityVerdict) -> Self {
         self.with(|change| (change.consumer, change.producer) = (consumer, producer))
     }
 
@@ -259,7 +259,10 @@ impl ChangeBuilder<'_, '_> {
     fn policy(self, on_fail: Option<OnFail>) -> Self {
         let only_warns = on_fail.unwrap_or(self.cx.new.contract.on_fail) == OnFail::Warn;
         if only_warns {
-            self.verdicts(Verdict::Compatible, Verdict::Compatible)
+            self.verdicts(
+                CompatibilityVerdict::Compatible,
+                CompatibilityVerdict::Compatible,
+            )
         } else {
             self
         }
@@ -269,7 +272,10 @@ impl ChangeBuilder<'_, '_> {
     fn old_policy(self, on_fail: Option<OnFail>) -> Self {
         let only_warned = on_fail.unwrap_or(self.cx.old.contract.on_fail) == OnFail::Warn;
         if only_warned {
-            self.verdicts(Verdict::Compatible, Verdict::Compatible)
+            self.verdicts(
+                CompatibilityVerdict::Compatible,
+                CompatibilityVerdict::Compatible,
+            )
         } else {
             self
         }
@@ -282,7 +288,7 @@ impl ChangeBuilder<'_, '_> {
     }
 
     /// How to check the change against current data.
-    fn question(self, question: impl Into<Option<Question>>) -> Self {
+    fn question(self, question: impl Into<Option<ProbeQuery>>) -> Self {
         let question = question.into();
         self.with(|change| change.question = question)
     }

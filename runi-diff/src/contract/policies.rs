@@ -1,10 +1,10 @@
 //! Compares what happens to rows that violate a rule (`on_fail`), and `@drift`.
 
 use super::ContractComparison;
-use runi_model::compatibility::Verdict::{Compatible, Review};
+use runi_model::compatibility::CompatibilityVerdict::{Compatible, Review};
 use runi_model::compatibility::rules;
 use runi_model::contract::{Field, OnFail};
-use runi_model::probe::{Question, RuleName};
+use runi_model::probe::{ProbeQuery, RuleName};
 use runi_model::types::DataType;
 
 /// The rule whose policies are compared.
@@ -54,7 +54,7 @@ fn on_fail(cx: &mut ContractComparison<'_>, old: OnFail, new: OnFail, owner: Pol
     );
 
     if new > old {
-        let question = name.map(|name| Question::Broken { rules: vec![name] });
+        let question = name.map(|name| ProbeQuery::Broken { rules: vec![name] });
         cx.report(&rules::Q003, part, message)
             .near(keys.0, keys.1)
             .columns(columns)

@@ -4,14 +4,14 @@ use super::ContractComparison;
 use super::conditions::ConditionCache;
 use super::policies::{self, PolicyOwner};
 use runi_model::compatibility;
-use runi_model::compatibility::Verdict::Compatible;
+use runi_model::compatibility::CompatibilityVerdict::Compatible;
 use runi_model::compatibility::rules;
-use runi_model::contract::Rule;
-use runi_model::probe::{Question, RuleName};
-use runi_model::sql::Relation;
+use runi_model::contract::ContractRule;
+use runi_model::probe::{ProbeQuery, RuleName};
+use runi_model::sql::SqlEquivalence;
 
 /// A row rule and its index in the contract.
-type IndexedRule<'r> = (usize, &'r Rule);
+type IndexedRule<'r> = (usize, &'r ContractRule);
 
 pub(super) fn compare(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
@@ -37,7 +37,7 @@ pub(super) fn compare(cx: &mut ContractComparison<'_>) {
         match same_text.or_else(|| {
             added
                 .iter()
-                .position(|(other, _)| conditions.relate(index, *other) == Relation::Same)
+                .position(|(other, _)| conditions.relate(index, *other) == SqlEquivalence::Same)
         }) {
             Some(found) => {
                 let (new_index, new_rule) = added.remove(found);
@@ -82,12 +82,12 @@ pub(super) fn compare(cx: &mut ContractComparison<'_>) {
 }
 
 /// The title of an untitled rule is its SQL.
-fn is_titled(rule: &Rule) -> bool {
+fn is_titled(rule: &ContractRule) -> bool {
     rule.title != rule.sql
 }
 
 /// The rule's name in the quarantine.
-fn rule_name(rule: &Rule) -> RuleName {
+fn rule_name(rule: &ContractRule) -> RuleName {
     RuleName {
         field: String::new(),
         rule: rule.title.clone(),
@@ -95,8 +95,8 @@ fn rule_name(rule: &Rule) -> RuleName {
 }
 
 /// The question how many rows violate the rule.
-fn violations(rule: &Rule) -> Question {
-    Question::Broken {
+fn violations(rule: &ContractRule) -> ProbeQuery {
+    ProbeQuery::Broken {
         rules: vec![rule_name(rule)],
     }
 }
@@ -109,7 +109,7 @@ fn compare_rule(
 ) {
     let relation = conditions.relate(old_index, new_index);
     let how = match relation {
-        Relation::Reordered => "is now evaluated in another order, and part of it can fail:",
+        SqlEquivalence::Reordered => "is now evaluated in another order, and part of it can fail:",
         _ => "is now",
     };
     let message = format!(
@@ -119,7 +119,7 @@ fn compare_rule(
 
     // A new member of a `oneof` in Protobuf changes the rule in this way.
     let is_same_for_old_rows =
-        relation != Relation::Same && conditions.is_same_for_old_rows(old_index, new_index);
+        relation != SqlEquivalence::Same && conditions.is_same_for_old_rows(old_index, new_index);
     let broken_rules = if is_same_for_old_rows {
         vec![&rules::Q001]
     } else {
@@ -155,12 +155,12 @@ fn compare_rule(
 }
 
 /// The compatibility rules for a changed condition.
-fn broken_rules(relation: Relation) -> Vec<&'static compatibility::Rule> {
+fn broken_rules(relation: SqlEquivalence) -> Vec<&'static compatibility::CompatibilityRule> {
     match relation {
-        Relation::Same => Vec::new(),
-        Relation::Tighter => vec![&rules::Q001],
-        Relation::Looser => vec![&rules::Q002],
-        Relation::Mixed => vec![&rules::Q001, &rules::Q002],
-        Relation::Reordered | Relation::Different => vec![&rules::Q005],
+        SqlEquivalence::Same => Vec::new(),
+        SqlEquivalence::Tighter => vec![&rules::Q001],
+        SqlEquivalence::Looser => vec![&rules::Q002],
+        SqlEquivalence::Mixed => vec![&rules::Q001, &rules::Q002],
+        SqlEquivalence::Reordered | SqlEquivalence::Different => vec![&rules::Q005],
     }
 }

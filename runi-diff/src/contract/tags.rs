@@ -4,10 +4,11 @@ use super::fields::{deprecation, description_change};
 use super::{ContractComparison, governance, policies};
 use crate::change::{ChangedItem, ItemChange};
 use crate::text::tag_key;
-use runi_model::compatibility::Verdict::{Breaking, Compatible, Review};
+use runi_model::compatibility::CompatibilityVerdict::{Breaking, Compatible, Review};
 use runi_model::compatibility::rules;
 use runi_model::contract::{
-    Accept, Compatibility, CompatibilityMode, Freshness, History, OnFail, Owner,
+    AcceptedChange, Compatibility, CompatibilityHistory, CompatibilityMode, ContractOwner,
+    Freshness, OnFail,
 };
 use runi_model::scalar::{Date, Duration};
 
@@ -50,13 +51,13 @@ fn owner(cx: &mut ContractComparison<'_>) {
     if old == new {
         return;
     }
-    let written = |owner: &Option<Owner>| match owner {
+    let written = |owner: &Option<ContractOwner>| match owner {
         None => "unset".to_owned(),
-        Some(Owner {
+        Some(ContractOwner {
             name,
             contact: None,
         }) => format!("`{name}`"),
-        Some(Owner {
+        Some(ContractOwner {
             name,
             contact: Some(contact),
         }) => format!("`{name}` ({contact})"),
@@ -105,9 +106,12 @@ pub(crate) fn compare_modes(
     // The history has no effect if the mode is `none`.
     let is_shorter = new.mode != CompatibilityMode::None
         && match (&old.history, &new.history) {
-            (History::Transitive, History::Last | History::Since(_))
-            | (History::Since(_), History::Last) => true,
-            (History::Since(a), History::Since(b)) => a != b,
+            (
+                CompatibilityHistory::Transitive,
+                CompatibilityHistory::Last | CompatibilityHistory::Since(_),
+            )
+            | (CompatibilityHistory::Since(_), CompatibilityHistory::Last) => true,
+            (CompatibilityHistory::Since(a), CompatibilityHistory::Since(b)) => a != b,
             _ => false,
         };
 
@@ -293,7 +297,7 @@ pub(super) fn is_sooner<T: PartialOrd>(new: Option<T>, old: Option<T>) -> bool {
 }
 
 /// An `@accept` tag in a message.
-pub(crate) fn describe_accept(accept: &Accept) -> String {
+pub(crate) fn describe_accept(accept: &AcceptedChange) -> String {
     let on = accept
         .on
         .as_ref()
@@ -307,7 +311,7 @@ pub(crate) fn describe_accept(accept: &Accept) -> String {
 
 fn accepts(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
-    let part = |accept: &Accept| accept.on.clone().unwrap_or_default();
+    let part = |accept: &AcceptedChange| accept.on.clone().unwrap_or_default();
     for (index, accept) in new
         .accepted
         .iter()

@@ -2,11 +2,11 @@
 
 use super::{ChangeBuilder, ContractComparison, fields};
 use crate::text::listed;
-use runi_model::compatibility::Rule;
-use runi_model::compatibility::Verdict::{Breaking, Compatible, Review, Widening};
+use runi_model::compatibility::CompatibilityRule;
+use runi_model::compatibility::CompatibilityVerdict::{Breaking, Compatible, Review, Widening};
 use runi_model::compatibility::rules;
 use runi_model::contract::OnFail;
-use runi_model::probe::Question;
+use runi_model::probe::ProbeQuery;
 use runi_model::types::DataType;
 
 /// The location of a type in the contract.
@@ -42,12 +42,12 @@ impl<'p> TypeLocation<'p> {
     }
 
     /// The question how many values of the column do not fit the new type. `None` for nested types, which cannot be checked.
-    fn unfit_values(&self, new: &DataType) -> Option<Question> {
+    fn unfit_values(&self, new: &DataType) -> Option<ProbeQuery> {
         let is_scalar = !matches!(
             new,
             DataType::List(_) | DataType::Struct(_) | DataType::Map(..)
         );
-        (!self.is_nested && is_scalar).then(|| Question::NotConvertible {
+        (!self.is_nested && is_scalar).then(|| ProbeQuery::NotConvertible {
             column: self.column.to_owned(),
             ty: new.clone(),
         })
@@ -57,7 +57,7 @@ impl<'p> TypeLocation<'p> {
 fn report<'c, 'a>(
     cx: &'c mut ContractComparison<'a>,
     location: &TypeLocation<'_>,
-    rule: &'static Rule,
+    rule: &'static CompatibilityRule,
     message: impl Into<String>,
 ) -> ChangeBuilder<'c, 'a> {
     let [before, after] =

@@ -6,7 +6,7 @@ use super::sql::{
 };
 use super::{FeatureComparison, shorten, words};
 use runi_lang::ast::{DoBlock, Spanned, SpannedSql, StepAction, StepBody};
-use runi_model::compatibility::Rule;
+use runi_model::compatibility::CompatibilityRule;
 use runi_model::compatibility::rules::{
     V001, V002, V003, V004, V005, V006, V007, V008, V009, V010, V016, V017, W006, W007, W008, W009,
     W017, W018,
@@ -14,7 +14,7 @@ use runi_model::compatibility::rules::{
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::schema::Schema;
-use runi_model::sql::{Relation, same_tokens};
+use runi_model::sql::{SqlEquivalence, same_tokens};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
@@ -40,11 +40,11 @@ pub(super) struct TitledCondition<'a> {
 #[derive(Debug)]
 pub(super) struct ConditionRules {
     what: &'static str,
-    added: &'static Rule,
-    removed: &'static Rule,
-    tightened: &'static Rule,
-    loosened: &'static Rule,
-    changed: &'static Rule,
+    added: &'static CompatibilityRule,
+    removed: &'static CompatibilityRule,
+    tightened: &'static CompatibilityRule,
+    loosened: &'static CompatibilityRule,
+    changed: &'static CompatibilityRule,
 }
 
 /// The promises of steps (`@then`).
@@ -90,11 +90,14 @@ fn promises(body: &StepBody) -> Vec<TitledCondition<'_>> {
 }
 
 /// The end of a message about a condition that selects rows.
-pub(super) fn row_count_change(relation: Relation) -> &'static str {
+pub(super) fn row_count_change(relation: SqlEquivalence) -> &'static str {
     match relation {
-        Relation::Tighter => "; fewer rows match",
-        Relation::Looser => "; more rows match",
-        Relation::Same | Relation::Reordered | Relation::Mixed | Relation::Different => "",
+        SqlEquivalence::Tighter => "; fewer rows match",
+        SqlEquivalence::Looser => "; more rows match",
+        SqlEquivalence::Same
+        | SqlEquivalence::Reordered
+        | SqlEquivalence::Mixed
+        | SqlEquivalence::Different => "",
     }
 }
 
@@ -124,8 +127,8 @@ fn guards(
     let (before, after) = (shown(&old_texts), shown(&new_texts));
 
     let (rule, message) = match relation {
-        Relation::Same => return,
-        Relation::Reordered => (
+        SqlEquivalence::Same => return,
+        SqlEquivalence::Reordered => (
             &W017,
             format!("the `@when` is now evaluated in another order: `{after}`, was `{before}`"),
         ),
@@ -253,7 +256,7 @@ fn actions(
 }
 
 /// The rule for an action that was added, removed or replaced by another kind.
-fn rule_of(action: &StepAction) -> &'static Rule {
+fn rule_of(action: &StepAction) -> &'static CompatibilityRule {
     match action {
         StepAction::DropWhere(_) | StepAction::KeepWhere(_) => &W008,
         StepAction::Query(_) => &W009,
@@ -271,9 +274,9 @@ fn action(
 ) {
     let same_if = |is_same: bool| {
         if is_same {
-            Relation::Same
+            SqlEquivalence::Same
         } else {
-            Relation::Different
+            SqlEquivalence::Different
         }
     };
 
@@ -303,13 +306,13 @@ fn action(
             same_if(names(old) == names(new))
         }
         (StepAction::Broken, StepAction::Broken) => return,
-        _ => Relation::Different,
+        _ => SqlEquivalence::Different,
     };
 
     let (before, after) = (written(&old.action), written(&new.action));
     let message = match relation {
-        Relation::Same => return,
-        Relation::Reordered => format!(
+        SqlEquivalence::Same => return,
+        SqlEquivalence::Reordered => format!(
             "`{}` is evaluated in another order than `{}`",
             shorten(&after),
             shorten(&before)
@@ -329,7 +332,7 @@ fn action(
         ),
     };
 
-    let rule = if relation == Relation::Reordered {
+    let rule = if relation == SqlEquivalence::Reordered {
         &W017
     } else {
         rule_of(&new.action)
@@ -463,8 +466,8 @@ fn assignments(
         let after = shorten(&new_assignment.1.text);
         let (rule, message) =
             match relate(engine, &assignment.1.text, &new_assignment.1.text, context) {
-                Relation::Same => continue,
-                Relation::Reordered => (
+                SqlEquivalence::Same => continue,
+                SqlEquivalence::Reordered => (
                     &W017,
                     format!("`{target} = {after}` is evaluated in another order than `{before}`"),
                 ),
@@ -529,7 +532,7 @@ pub(super) fn conditions(
 
     for condition in old {
         let is_same = |other: &TitledCondition<'_>| {
-            relate(engine, &condition.sql.text, &other.sql.text, context) == Relation::Same
+            relate(engine, &condition.sql.text, &other.sql.text, context) == SqlEquivalence::Same
         };
         let at = added
             .iter()
@@ -615,20 +618,20 @@ fn changed_condition(
     let (what, before, after) = (rules.what, shorten(&old.sql.text), shorten(&new.sql.text));
 
     let (rule, message) = match relate(cx.engine, &old.sql.text, &new.sql.text, context) {
-        Relation::Same => return,
-        Relation::Reordered => (
+        SqlEquivalence::Same => return,
+        SqlEquivalence::Reordered => (
             &W017,
             format!("{what} `{after}` is evaluated in another order than `{before}`"),
         ),
-        Relation::Tighter => (
+        SqlEquivalence::Tighter => (
             rules.tightened,
             format!("{what} is now `{after}`, was `{before}`; fewer rows pass"),
         ),
-        Relation::Looser => (
+        SqlEquivalence::Looser => (
             rules.loosened,
             format!("{what} is now `{after}`, was `{before}`; more rows pass"),
         ),
-        Relation::Mixed | Relation::Different => (
+        SqlEquivalence::Mixed | SqlEquivalence::Different => (
             rules.changed,
             format!("{what} is now `{after}`, was `{before}`"),
         ),

@@ -16,11 +16,11 @@ use runi_lang::ast::{DoBlock, Spanned, SpannedSql, StepAction, StepBody, TitledS
 use runi_model::contract::Contract;
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{
-    AssertNode, CheckNode, Condition, ContractBinding, Node, NodeId, NodeKind, Origin, Pipeline,
-    QualityNode, Route, RowAction, SinkColumn, SinkNode, WriteMode,
+    AssertNode, CheckNode, ContractBinding, NodeId, NodeKind, Pipeline, PipelineNode, QualityNode,
+    RowAction, RowCondition, RowRoute, SinkColumn, SinkNode, SourceOrigin, WriteMode,
 };
 use runi_model::schema::Schema;
-use runi_model::sql::{Bindings, Relation, SqlEngine, token_form};
+use runi_model::sql::{SqlBindings, SqlEngine, SqlEquivalence, token_form};
 use runi_model::types::DataType;
 use serde::Serialize;
 use serde_json::Value;
@@ -179,7 +179,7 @@ impl<'a> PipelinePair<'a> {
     }
 
     /// The effect of another order of columns on a `select`.
-    fn effect_of_order(&self, new: &Node) -> Option<String> {
+    fn effect_of_order(&self, new: &PipelineNode) -> Option<String> {
         let NodeKind::Query(query) = &new.kind else {
             return None;
         };
@@ -188,7 +188,7 @@ impl<'a> PipelinePair<'a> {
         })
     }
 
-    fn node_changes(&self, old: &Node, new: &Node) -> Vec<String> {
+    fn node_changes(&self, old: &PipelineNode, new: &PipelineNode) -> Vec<String> {
         let ((old_rest, old_body), (new_rest, new_body)) = (without_body(old), without_body(new));
         let mut changes = changed_fields(&old_rest, &new_rest);
         if old_body != new_body {
@@ -233,7 +233,7 @@ impl<'a> PipelinePair<'a> {
             let mut changes = changed_fields(&own_sink(old, new), &own_sink(new, old));
             let context = self.context(old.input, new.input);
             let route = |sink: &'a SinkNode| {
-                if let Route::When(sql) = &sink.route {
+                if let RowRoute::When(sql) = &sink.route {
                     Some(sql.as_str())
                 } else {
                     None
@@ -245,7 +245,7 @@ impl<'a> PipelinePair<'a> {
                 ("`delete`", old.mode.delete(), new.mode.delete()),
             ] {
                 if let (Some(old_sql), Some(new_sql)) = (old_sql, new_sql)
-                    && relate(self.engine, old_sql, new_sql, &context) != Relation::Same
+                    && relate(self.engine, old_sql, new_sql, &context) != SqlEquivalence::Same
                 {
                     changes.push(format!(
                         "{what} is now `{}`, was `{}`",
@@ -346,11 +346,11 @@ impl<'a> PipelinePair<'a> {
                 &old.condition.sql,
                 &new.condition.sql,
                 &context,
-            ) == Relation::Same
+            ) == SqlEquivalence::Same
     }
 }
 
-fn inputs(node: &Node) -> BTreeSet<NodeId> {
+fn inputs(node: &PipelineNode) -> BTreeSet<NodeId> {
     match &node.kind {
         NodeKind::Source(_) => BTreeSet::new(),
         NodeKind::Rows(rows) => BTreeSet::from([rows.input]),
@@ -362,16 +362,19 @@ fn schemas<'p>(pipeline: &'p Pipeline, nodes: &BTreeSet<NodeId>) -> Vec<Option<&
     nodes.iter().map(|id| schema(pipeline, *id)).collect()
 }
 
-fn bindings(node: &Node) -> Bindings {
+fn bindings(node: &PipelineNode) -> SqlBindings {
     match &node.kind {
-        NodeKind::Source(_) => Bindings::new(),
+        NodeKind::Source(_) => SqlBindings::new(),
         NodeKind::Rows(rows) => rows.bindings.clone(),
         NodeKind::Query(query) => query.bindings.clone(),
     }
 }
 
 /// The columns that the SQL of a node can use: those of its input, or those of its views.
-fn visible_columns(pipeline: &Pipeline, node: &Node) -> (Option<Schema>, Option<ViewSchemas>) {
+fn visible_columns(
+    pipeline: &Pipeline,
+    node: &PipelineNode,
+) -> (Option<Schema>, Option<ViewSchemas>) {
     match &node.kind {
         NodeKind::Source(_) => (None, None),
         NodeKind::Rows(rows) => (schema(pipeline, rows.input).cloned(), None),
@@ -388,13 +391,13 @@ fn visible_columns(pipeline: &Pipeline, node: &Node) -> (Option<Schema>, Option<
 
 /// Splits a node into its body, which is compared by meaning, and the rest. The rest has no positions, and nothing that follows from other
 /// nodes. Its contracts have only their names, because their contents are compared on their own.
-fn without_body(node: &Node) -> (Node, StepBody) {
-    let mut rest = Node {
+fn without_body(node: &PipelineNode) -> (PipelineNode, StepBody) {
+    let mut rest = PipelineNode {
         id: NodeId(0),
         name: String::new(),
         schema: Schema::default(),
         sensitive: Vec::new(),
-        origin: Origin::default(),
+        origin: SourceOrigin::default(),
         contract: only_name(node.contract.as_ref()),
         ..node.clone()
     };
@@ -455,7 +458,7 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
     SinkNode {
         name: String::new(),
         input: NodeId(0),
-        origin: Origin::default(),
+        origin: SourceOrigin::default(),
         contract: only_name(sink.contract.as_ref()),
         columns: sink
             .columns
@@ -464,7 +467,7 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
             .map(only_mask)
             .collect(),
         route: match &sink.route {
-            Route::When(_) => Route::When(String::new()),
+            RowRoute::When(_) => RowRoute::When(String::new()),
             route => route.clone(),
         },
         mode: match sink.mode.clone() {
@@ -490,7 +493,7 @@ fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
         feature: String::new(),
         scenario: String::new(),
         slug: String::new(),
-        origin: Origin::default(),
+        origin: SourceOrigin::default(),
         layer: None,
         domain: None,
         herd: None,
@@ -568,7 +571,7 @@ fn spanned<T>(value: T) -> Spanned<T> {
     Spanned::new(value, TextRange::default())
 }
 
-fn titled(condition: Condition) -> TitledSql {
+fn titled(condition: RowCondition) -> TitledSql {
     TitledSql {
         title: Some(spanned(condition.title)),
         sql: sql(condition.sql),

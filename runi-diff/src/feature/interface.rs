@@ -11,9 +11,9 @@ use runi_lang::check::{StepShape, step_entry};
 use runi_model::compatibility::rules::{
     I001, I002, I003, I004, I005, I006, I007, I008, I009, I010, I011, I012, I013, I014, I015, I016,
 };
-use runi_model::compatibility::{Rule, Verdict};
+use runi_model::compatibility::{CompatibilityRule, CompatibilityVerdict};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Binding, Bindings, SqlEngine};
+use runi_model::sql::{SqlBinding, SqlBindings, SqlEngine};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
@@ -250,7 +250,10 @@ fn parameter(cx: &mut FeatureComparison<'_>, old: &StepParam, new: &StepParam) {
         (Some(default), None) => {
             let message = format!("the parameter `{name}` no longer has the default `{default}`");
             let change = cx.report(&I007, name, message, before, after);
-            (change.consumer, change.producer) = (Verdict::Compatible, Verdict::Breaking);
+            (change.consumer, change.producer) = (
+                CompatibilityVerdict::Compatible,
+                CompatibilityVerdict::Breaking,
+            );
         }
         (None, Some(default)) => {
             cx.report(
@@ -278,7 +281,7 @@ fn columns(
     old: &SignatureColumns,
     new: &SignatureColumns,
     verb: &str,
-    [added, removed, retyped]: [&'static Rule; 3],
+    [added, removed, retyped]: [&'static CompatibilityRule; 3],
 ) {
     for (name, old_type) in old {
         let before = Some(name.range.cover(old_type.range));
@@ -384,17 +387,17 @@ fn column(name: &str, ty: &DataType) -> Column {
 }
 
 /// The columns that a body can use, and the bindings of its parameters.
-fn input_of(def: &StepDef) -> (Schema, Bindings) {
+fn input_of(def: &StepDef) -> (Schema, SqlBindings) {
     let mut columns: Vec<Column> = Vec::new();
-    let mut bindings = Bindings::new();
+    let mut bindings = SqlBindings::new();
     for param in &def.params {
         let name = format!("${}", param.name.value);
         let binding = match &param.ty.value {
             ParamType::Value(ty) | ParamType::Column(ty) => {
                 columns.push(column(&name, ty));
-                Binding::Column(name)
+                SqlBinding::Column(name)
             }
-            ParamType::Table(_) => Binding::Table(name),
+            ParamType::Table(_) => SqlBinding::Table(name),
         };
         bindings.push((param.name.value.clone(), binding));
     }

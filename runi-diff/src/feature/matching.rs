@@ -1,18 +1,19 @@
 //! Matches the nodes and the sinks of two versions of a pipeline, which may have other names, and the items of two lists.
 
-use runi_model::ir::{Node, NodeId, Pipeline, SinkNode};
+use runi_model::ir::{NodeId, Pipeline, PipelineNode, SinkNode};
 use std::mem::discriminant;
 
 /// The old node of each new node. Those without a node of the same name are matched in order.
 pub(crate) fn earlier_nodes(old: &Pipeline, new: &Pipeline) -> Vec<Option<NodeId>> {
-    let mut unmatched: Vec<&Node> = old
+    let mut unmatched: Vec<&PipelineNode> = old
         .nodes
         .iter()
         .filter(|node| !new.nodes.iter().any(|other| other.name == node.name))
         .collect();
     let earlier = new.nodes.iter().map(|node| {
         let same_name = old.nodes.iter().find(|other| other.name == node.name);
-        let is_same_kind = |other: &&Node| discriminant(&other.kind) == discriminant(&node.kind);
+        let is_same_kind =
+            |other: &&PipelineNode| discriminant(&other.kind) == discriminant(&node.kind);
         same_name
             .or_else(|| take_first(&mut unmatched, is_same_kind))
             .map(|earlier| earlier.id)

@@ -42,9 +42,9 @@ use super::change::{ChangedItem, FileSpan, ItemChange};
 use super::contract::describe_accept;
 use super::text::shortened;
 use runi_lang::ast::{FeatureFile, ScenarioDef, Spanned, StepDef};
-use runi_model::compatibility::Rule;
+use runi_model::compatibility::CompatibilityRule;
 use runi_model::compatibility::rules::{W001, W002, X007};
-use runi_model::contract::Accept;
+use runi_model::contract::AcceptedChange;
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
@@ -117,7 +117,7 @@ impl<'a> FeatureComparison<'a> {
     /// Adds a change with its ranges in the old and the new file.
     fn report(
         &mut self,
-        rule: &'static Rule,
+        rule: &'static CompatibilityRule,
         part: &str,
         message: String,
         before: Option<TextRange>,
@@ -202,10 +202,15 @@ pub fn compare(
 }
 
 /// Compares the `@accept` tags of a scenario or step.
-fn accepts(cx: &mut FeatureComparison<'_>, old: &[Spanned<Accept>], new: &[Spanned<Accept>]) {
-    let part = |accept: &Accept| accept.on.clone().unwrap_or_default();
-    let has =
-        |list: &[Spanned<Accept>], accept: &Accept| list.iter().any(|other| other.value == *accept);
+fn accepts(
+    cx: &mut FeatureComparison<'_>,
+    old: &[Spanned<AcceptedChange>],
+    new: &[Spanned<AcceptedChange>],
+) {
+    let part = |accept: &AcceptedChange| accept.on.clone().unwrap_or_default();
+    let has = |list: &[Spanned<AcceptedChange>], accept: &AcceptedChange| {
+        list.iter().any(|other| other.value == *accept)
+    };
     for accept in new.iter().filter(|accept| !has(old, &accept.value)) {
         cx.report(
             &X007,

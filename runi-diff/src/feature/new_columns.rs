@@ -1,14 +1,14 @@
 //! Finds steps whose rows change because their input has a new column, although their text is the same. Such a column can be a key of a
 //! `natural join`, make rows differ in a `union`, or hide a column of an outer query.
 
-use runi_model::ir::{Node, NodeId, NodeKind, Pipeline, QueryNode, RowAction, RowsNode};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowsNode};
 use runi_model::schema::Schema;
-use runi_model::sql::{Certainty, ColumnRef, SqlEngine};
+use runi_model::sql::{ColumnRef, LineageCertainty, SqlEngine};
 
 /// Describes the effect of new columns on a step that both versions have. `None` if it only passes them on.
 pub(super) fn effect(
     engine: &dyn SqlEngine,
-    [old, new]: [(&Pipeline, &Node); 2],
+    [old, new]: [(&Pipeline, &PipelineNode); 2],
 ) -> Option<String> {
     match (&old.1.kind, &new.1.kind) {
         (NodeKind::Query(before), NodeKind::Query(after)) => {
@@ -82,7 +82,7 @@ fn query_effect(
         .filter(|column| output.get(&column.name).is_some())
         .find_map(|column| {
             let name = &column.name;
-            if let Certainty::Opaque(_) = column.certainty {
+            if let LineageCertainty::Opaque(_) = column.certainty {
                 return Some(format!("a new column can change `{name}`"));
             }
             let (ColumnRef { view, column }, _) =

@@ -8,11 +8,11 @@ use super::sinks::MatchedSinks;
 use crate::contract::compare_masks;
 use crate::text::code_or_unset;
 use runi_lang::ast::{ScenarioDef, Spanned, StepUse};
-use runi_model::compatibility::Verdict;
+use runi_model::compatibility::CompatibilityVerdict;
 use runi_model::compatibility::rules::{M001, M002, M003, M004, M005, M006, M007};
-use runi_model::contract::{Contract, Field, Mask, Release};
+use runi_model::contract::{Contract, Field, Mask, PrivacyRelease};
 use runi_model::diagnostic::TextRange;
-use runi_model::ir::{MinGroup, Pipeline, Route, SinkNode};
+use runi_model::ir::{MinGroup, Pipeline, RowRoute, SinkNode};
 use runi_model::sql::{Influence, same_tokens};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +61,7 @@ pub(super) fn compare(
             continue;
         };
         let old_sink = old_sink(at);
-        if node.route == Route::Invalid {
+        if node.route == RowRoute::Invalid {
             quarantine(cx, old_plan, new_plan, old_sink, sink.range);
             continue;
         }
@@ -279,7 +279,7 @@ fn quarantine(
         labelled.collect::<Vec<_>>().join(", ")
     };
 
-    let old_sink = old_sink.filter(|(sink, _)| sink.route == Route::Invalid);
+    let old_sink = old_sink.filter(|(sink, _)| sink.route == RowRoute::Invalid);
     let old_plan = old_plan.filter(|_| old_sink.is_some());
     let before = old_sink.map(|(_, range)| range);
 
@@ -331,7 +331,7 @@ fn releases(cx: &mut FeatureComparison<'_>, old: Option<&ScenarioDef>, new: &Sce
             continue;
         }
 
-        let Release {
+        let PrivacyRelease {
             field,
             because,
             by,
@@ -374,7 +374,7 @@ fn released_results(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &Sce
         let Some(before) = old.steps.iter().find(|step| step.view() == now.view()) else {
             continue;
         };
-        let known = |release: &&Spanned<Release>| {
+        let known = |release: &&Spanned<PrivacyRelease>| {
             before.releases.iter().any(|old| old.value == release.value)
         };
         if same_tokens(&body(before), &body(now)) {
@@ -396,7 +396,7 @@ fn released_results(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &Sce
 }
 
 /// The releases of all sources and steps, with their names.
-fn all_releases(scenario: &ScenarioDef) -> Vec<(String, &Spanned<Release>)> {
+fn all_releases(scenario: &ScenarioDef) -> Vec<(String, &Spanned<PrivacyRelease>)> {
     let sources = scenario
         .sources
         .iter()
@@ -473,6 +473,6 @@ fn herd(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
 
     let change = cx.report(&M006, "", message, range(old), range(new));
     if has_other_key {
-        change.consumer = Verdict::Breaking;
+        change.consumer = CompatibilityVerdict::Breaking;
     }
 }

@@ -7,12 +7,12 @@ use super::sql::{SqlSchemas, ViewSchemas};
 use super::{FeatureComparison, privacy, sinks, verification};
 use crate::text::code_or_unset;
 use runi_lang::ast::{ScenarioDef, SourceTag, Spanned, StepAction, StepBody, StepUse, WindowTag};
-use runi_model::compatibility::Rule;
+use runi_model::compatibility::CompatibilityRule;
 use runi_model::compatibility::rules::{
     V026, V027, V028, W003, W004, W005, W009, W010, W011, W012, W013, W014, W015, W016, W018, W019,
     W020,
 };
-use runi_model::ir::{Node, NodeKind, Pipeline};
+use runi_model::ir::{NodeKind, Pipeline, PipelineNode};
 use runi_model::scalar::Duration;
 use runi_model::schema::Schema;
 use runi_model::sql::token_form;
@@ -243,7 +243,7 @@ fn lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
     let Some(stream) = &old.stream else { return };
 
     let locations = |plan: &Pipeline| -> BTreeSet<String> {
-        let is_endless = |node: &Node| {
+        let is_endless = |node: &PipelineNode| {
             plan.stream
                 .iter()
                 .flat_map(|stream| &stream.sources)
@@ -277,7 +277,7 @@ fn lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
 /// Compares an optional setting by its text.
 fn setting<T>(
     cx: &mut FeatureComparison<'_>,
-    rule: &'static Rule,
+    rule: &'static CompatibilityRule,
     what: &str,
     values: [&Option<Spanned<T>>; 2],
     text: fn(&T) -> String,
@@ -666,7 +666,7 @@ fn contract(
     );
 }
 
-pub(super) fn node<'p>(plan: Option<&'p Pipeline>, name: &str) -> Option<&'p Node> {
+pub(super) fn node<'p>(plan: Option<&'p Pipeline>, name: &str) -> Option<&'p PipelineNode> {
     plan?.nodes.iter().find(|node| node.name == name)
 }
 

@@ -7,12 +7,12 @@ use super::{FeatureComparison, body, shorten};
 use crate::text::{code_or_unset, listed};
 use runi_lang::ast::{ScenarioDef, SinkRoute, SinkTag, SourceTag};
 use runi_lang::check::normalize_path;
-use runi_model::compatibility::Verdict;
+use runi_model::compatibility::CompatibilityVerdict;
 use runi_model::compatibility::rules::{
     R001, R002, R003, R004, R005, R006, R007, R008, R009, R010, W017,
 };
 use runi_model::ir::Pipeline;
-use runi_model::sql::Relation;
+use runi_model::sql::SqlEquivalence;
 
 /// Sinks of the old and the new version that match, by index.
 pub(super) type MatchedSinks = Vec<(usize, usize)>;
@@ -283,7 +283,7 @@ fn delivery(
             before,
             after,
             &input_columns(cx, (old_scenario, old), (new_scenario, new)),
-        ) == Relation::Same
+        ) == SqlEquivalence::Same
     {
         after.clone_from(before);
     }
@@ -375,7 +375,7 @@ fn contract(cx: &mut FeatureComparison<'_>, old: &SinkTag, new: &SinkTag) {
     );
     let change = cx.report(&R006, &name, message, Some(old.range), Some(new.range));
     if before.is_none() {
-        change.consumer = Verdict::Review;
+        change.consumer = CompatibilityVerdict::Review;
     }
 }
 
@@ -446,10 +446,10 @@ fn route(
             &after.text,
             &input_columns(cx, (old, old_sink), (new, new_sink)),
         ),
-        (old, new) if old == new => Relation::Same,
-        (SinkRoute::All, SinkRoute::When(_)) => Relation::Tighter,
-        (SinkRoute::When(_), SinkRoute::All) => Relation::Looser,
-        _ => Relation::Different,
+        (old, new) if old == new => SqlEquivalence::Same,
+        (SinkRoute::All, SinkRoute::When(_)) => SqlEquivalence::Tighter,
+        (SinkRoute::When(_), SinkRoute::All) => SqlEquivalence::Looser,
+        _ => SqlEquivalence::Different,
     };
 
     let rows = |route: &SinkRoute| match route {
@@ -459,8 +459,8 @@ fn route(
         SinkRoute::Invalid => "quarantined rows".to_owned(),
     };
     let (rule, message) = match relation {
-        Relation::Same => return,
-        Relation::Reordered => (
+        SqlEquivalence::Same => return,
+        SqlEquivalence::Reordered => (
             &W017,
             format!("the condition of the sink `{name}` is now evaluated in another order"),
         ),

@@ -7,7 +7,7 @@ use super::matching::has_same_items;
 use runi_lang::ast::StepAction;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
-    Binding, Bindings, Relation, SqlEngine, common_relation, same_tokens, token_form,
+    SqlBinding, SqlBindings, SqlEngine, SqlEquivalence, common_relation, same_tokens, token_form,
 };
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(super) type ViewSchemas = Vec<(String, Schema)>;
 pub(super) struct SqlSchemas {
     pub(super) before: Option<Schema>,
     pub(super) after: Option<Schema>,
-    pub(super) bindings: Bindings,
+    pub(super) bindings: SqlBindings,
 }
 
 /// How a new expression relates to an old one.
@@ -28,9 +28,9 @@ pub(super) fn relate(
     old: &str,
     new: &str,
     context: &SqlSchemas,
-) -> Relation {
+) -> SqlEquivalence {
     if same_tokens(old, new) {
-        return Relation::Same;
+        return SqlEquivalence::Same;
     }
     let relate_with = |schema: &Schema| {
         let old = engine.canonical_expr(old, schema, &context.bindings)?;
@@ -48,11 +48,11 @@ pub(super) fn relate_queries(
     old: &str,
     new: &str,
     [old_views, new_views]: &[Option<ViewSchemas>; 2],
-    bindings: &Bindings,
+    bindings: &SqlBindings,
     renamed: &BTreeMap<String, String>,
-) -> Relation {
+) -> SqlEquivalence {
     if same_tokens(old, new) && !has_renamed_view(old, renamed) {
-        return Relation::Same;
+        return SqlEquivalence::Same;
     }
 
     let relate = |old_views: &ViewSchemas, new_views: &ViewSchemas| {
@@ -71,7 +71,7 @@ pub(super) fn relate_queries(
 
     // Each text is parsed with the view names of its own version, and with the schemas of both.
     let (Some(old_views), Some(new_views)) = (old_views, new_views) else {
-        return Relation::Different;
+        return SqlEquivalence::Different;
     };
     let new_name = |name: &String| renamed.get(name).unwrap_or(name).clone();
     let old_name = |name: &String| {
@@ -95,7 +95,7 @@ pub(super) fn relate_queries(
         relate(&new_views_renamed, new_views),
     ) {
         (Some(one), Some(other)) if one == other => one,
-        _ => Relation::Different,
+        _ => SqlEquivalence::Different,
     }
 }
 
@@ -105,7 +105,7 @@ pub(super) fn changed_columns(
     old: &str,
     new: &str,
     [old_views, new_views]: &[Option<ViewSchemas>; 2],
-    bindings: &Bindings,
+    bindings: &SqlBindings,
     renamed: &BTreeMap<String, String>,
 ) -> Vec<String> {
     let forms = || {
@@ -138,34 +138,34 @@ pub(super) fn relate_all(
     old: &[String],
     new: &[String],
     context: &SqlSchemas,
-) -> Relation {
+) -> SqlEquivalence {
     if has_same_items(new, old, |new, old| {
-        relate(engine, old, new, context) == Relation::Same
+        relate(engine, old, new, context) == SqlEquivalence::Same
     }) {
         let in_order = || {
             old.iter()
                 .zip(new)
-                .all(|(old, new)| relate(engine, old, new, context) == Relation::Same)
+                .all(|(old, new)| relate(engine, old, new, context) == SqlEquivalence::Same)
         };
         return if in_order() || none_can_fail(engine, old, new, context) {
-            Relation::Same
+            SqlEquivalence::Same
         } else {
-            Relation::Reordered
+            SqlEquivalence::Reordered
         };
     }
 
     if old.is_empty() {
-        return Relation::Tighter;
+        return SqlEquivalence::Tighter;
     }
     if new.is_empty() {
-        return Relation::Looser;
+        return SqlEquivalence::Looser;
     }
 
     match relate(engine, &joined(old), &joined(new), context) {
-        Relation::Same
+        SqlEquivalence::Same
             if (old.len() > 1 || new.len() > 1) && !none_can_fail(engine, old, new, context) =>
         {
-            Relation::Reordered
+            SqlEquivalence::Reordered
         }
         relation => relation,
     }
@@ -207,11 +207,11 @@ pub(super) fn schema_after(
     engine: &dyn SqlEngine,
     schema: &Schema,
     action: &StepAction,
-    bindings: &Bindings,
+    bindings: &SqlBindings,
 ) -> Option<Schema> {
     let column_name = |name: &str| match name.strip_prefix('$') {
         Some(parameter) => bindings.iter().find_map(|(bound, binding)| match binding {
-            Binding::Column(column) if bound == parameter => Some(column.clone()),
+            SqlBinding::Column(column) if bound == parameter => Some(column.clone()),
             _ => None,
         }),
         None => Some(name.to_owned()),

@@ -3,10 +3,10 @@
 use super::dir::DirReader;
 use super::error::GitError;
 use super::odb::Oid;
-use super::repository::Repository;
-use super::revision::Commit;
+use super::repository::GitRepository;
+use super::revision::GitCommit;
 use super::walk::{SkippedEntry, TreeDiffWalk, TreeSnapshot};
-use runi_lang::workspace::files::Scope;
+use runi_lang::workspace::files::WorkspaceScope;
 use runi_lang::workspace::manifest;
 use runi_model::diagnostic::Diagnostic;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// One side of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GitSide {
-    Commit(Commit),
+    Commit(GitCommit),
     Index,
     /// The files on disk, including untracked ones. Ignored files do not belong to the workspace.
     WorkingCopy,
@@ -37,7 +37,7 @@ pub struct ChangedFile {
 /// Blob ids by path.
 pub(super) type BlobIds = BTreeMap<Arc<str>, gix::ObjectId>;
 
-impl Repository {
+impl GitRepository {
     /// The changed workspace files and `Runi.toml`, sorted by path. Each side has its own scope, because its `Runi.toml` defines which
     /// files belong to the workspace.
     ///
@@ -50,7 +50,7 @@ impl Repository {
         &self,
         base: &GitSide,
         head: &GitSide,
-        scopes: [&Scope; 2],
+        scopes: [&WorkspaceScope; 2],
     ) -> Result<Vec<ChangedFile>, GitError> {
         self.diff(base, head, scopes).map(|(changed, _)| changed)
     }
@@ -60,7 +60,7 @@ impl Repository {
         &self,
         base: &GitSide,
         head: &GitSide,
-        scopes: [&Scope; 2],
+        scopes: [&WorkspaceScope; 2],
     ) -> Result<(Vec<ChangedFile>, Vec<Diagnostic>), GitError> {
         let dirs = DirReader::new(Arc::clone(&self.odb));
         let [old_scope, new_scope] = scopes;
@@ -110,7 +110,7 @@ impl Repository {
         &self,
         dirs: &DirReader,
         side: Option<TreeSnapshot>,
-        scope: &Scope,
+        scope: &WorkspaceScope,
     ) -> Result<(BlobIds, Vec<Diagnostic>), GitError> {
         side.map_or_else(
             || self.working_copy_ids(dirs, scope),
@@ -123,7 +123,7 @@ impl Repository {
 pub(super) fn snapshot_ids(
     dirs: &DirReader,
     side: &TreeSnapshot,
-    scope: &Scope,
+    scope: &WorkspaceScope,
 ) -> Result<(BlobIds, Vec<Diagnostic>), GitError> {
     let (files, skipped) = diff_snapshots(dirs, [&TreeSnapshot::EMPTY, side], [scope, scope])?;
     Ok((
@@ -139,7 +139,7 @@ pub(super) fn snapshot_ids(
 fn diff_snapshots(
     dirs: &DirReader,
     sides: [&TreeSnapshot; 2],
-    scopes: [&Scope; 2],
+    scopes: [&WorkspaceScope; 2],
 ) -> Result<(Vec<ChangedFile>, Vec<Diagnostic>), GitError> {
     let mut changed = Vec::new();
     let mut add = |path: &str, [before, after]: [Option<gix::ObjectId>; 2]| {

@@ -1,6 +1,6 @@
 //! Errors from git repositories, with help texts.
 
-use runi_model::diagnostic::{Code, Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticCode, DiagnosticSpan};
 use runi_model::diagnostics::git as codes;
 use std::io;
 use std::path::PathBuf;
@@ -105,7 +105,7 @@ const SHALLOW_CLONE_HELP: &str = "run `git fetch --unshallow` or `git fetch --de
 
 impl GitError {
     #[must_use]
-    pub fn code(&self) -> &'static Code {
+    pub fn code(&self) -> &'static DiagnosticCode {
         match self {
             Self::NotARepository { .. } => &codes::NOT_A_REPOSITORY,
             Self::NotOwned { .. } => &codes::REPOSITORY_NOT_OWNED,
@@ -200,6 +200,7 @@ impl GitError {
     /// The error as a diagnostic without a file.
     #[must_use]
     pub fn diagnostic(&self) -> Diagnostic {
-        Diagnostic::new(self.code(), Place::file(""), self.to_string()).with_help(self.help())
+        Diagnostic::new(self.code(), DiagnosticSpan::file(""), self.to_string())
+            .with_help(self.help())
     }
 }

@@ -1,8 +1,8 @@
 //! Fetches a commit of another repository. Git itself does this, because it knows the user's credentials, proxies and keys.
 
 use super::error::GitError;
-use super::repository::Repository;
-use super::revision::Commit;
+use super::repository::GitRepository;
+use super::revision::GitCommit;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -15,7 +15,7 @@ pub fn fetch(
     address: &str,
     reference: &str,
     directory: &Path,
-) -> Result<(Repository, Commit), GitError> {
+) -> Result<(GitRepository, GitCommit), GitError> {
     let git = |args: &[&str]| run(directory, address, args);
     git(&["init", "--quiet", "--bare", "."])?;
 
@@ -60,7 +60,7 @@ pub fn fetch(
         });
     }
 
-    let repository = Repository::discover(directory)?;
+    let repository = GitRepository::discover(directory)?;
     let commit = repository.resolve(id.trim())?;
     Ok((repository, commit))
 }

@@ -5,10 +5,10 @@
 use super::dir::{DirReader, DirRef, GitDir, InvalidEntryName, TreeEntry, valid_name};
 use super::error::GitError;
 use super::odb::damaged;
-use super::repository::Repository;
+use super::repository::GitRepository;
 use super::walk::{TreeSnapshot, join};
 use gix::index::entry::{Flags, Mode, Stage};
-use runi_lang::workspace::files::Role;
+use runi_lang::workspace::files::FileRole;
 use runi_lang::workspace::manifest;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl DirBuilder {
     }
 }
 
-impl Repository {
+impl GitRepository {
     /// The index as a tree. An unmerged workspace file is an error. For other unmerged files, our version is used.
     pub(super) fn index_snapshot(&self, dirs: &DirReader) -> Result<TreeSnapshot, GitError> {
         let Some(index) = self.read_index()? else {
@@ -79,7 +79,7 @@ impl Repository {
             let stage = entry.stage();
             if stage != Stage::Unconflicted
                 && let Some(path) = self.workspace_path(path)
-                && (Role::of(path).is_some() || path == manifest::FILE)
+                && (FileRole::of(path).is_some() || path == manifest::FILE)
             {
                 unmerged.push(path.to_owned());
             }

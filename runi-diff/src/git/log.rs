@@ -5,10 +5,10 @@
 use super::dir::{DirReader, DirRef, TreeEntry};
 use super::error::GitError;
 use super::odb::{Oid, unreadable};
-use super::repository::Repository;
-use super::revision::Commit;
+use super::repository::GitRepository;
+use super::revision::GitCommit;
 use super::walk::{TreeDiffWalk, TreeSnapshot};
-use runi_lang::workspace::files::Scope;
+use runi_lang::workspace::files::WorkspaceScope;
 use runi_lang::workspace::manifest;
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::cmp::Reverse;
@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 /// The files whose history is listed.
 #[derive(Debug, Clone)]
-pub enum Subject {
+pub enum LogSubject {
     /// All workspace files and `Runi.toml`.
-    Workspace(Scope),
+    Workspace(WorkspaceScope),
     /// Files or directories, relative to the workspace.
     Paths(Vec<String>),
 }
@@ -28,7 +28,7 @@ pub enum Subject {
 /// A commit that changed the subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    pub commit: Commit,
+    pub commit: GitCommit,
     /// Whether a shallow clone ends here. Files that this commit seems to add may be older.
     pub is_shallow_boundary: bool,
 }
@@ -40,11 +40,11 @@ pub struct LogEntry {
 /// did not change the subject are cheap.
 #[derive(Debug)]
 pub struct CommitLog {
-    repository: Repository,
+    repository: GitRepository,
     dirs: DirReader,
-    subject: Subject,
+    subject: LogSubject,
     /// The last commit is the next one: the newest, and among those of the same second, the one queued first.
-    queue: BTreeMap<(i64, Reverse<usize>), Commit>,
+    queue: BTreeMap<(i64, Reverse<usize>), GitCommit>,
     /// All commits that were ever in the queue.
     queued: FxHashSet<Oid>,
     /// The entries at the subject's paths, by tree.
@@ -71,12 +71,12 @@ enum PathState {
     Other,
 }
 
-impl Repository {
+impl GitRepository {
     /// The history of a subject, starting at `from`.
     ///
     /// # Errors
     /// If the repository's list of shallow commits cannot be read.
-    pub fn log(&self, from: &Commit, subject: Subject) -> Result<CommitLog, GitError> {
+    pub fn log(&self, from: &GitCommit, subject: LogSubject) -> Result<CommitLog, GitError> {
         let shallow_boundaries = self
             .odb
             .with(|repo| repo.shallow_commits())
@@ -88,12 +88,12 @@ impl Repository {
                 .map_or_else(String::new, |(dir, _)| dir.to_owned())
         };
         let directories = match &subject {
-            Subject::Workspace(scope) => scope
+            LogSubject::Workspace(scope) => scope
                 .roots()
                 .into_iter()
                 .map(|root| self.repository_path(root))
                 .collect(),
-            Subject::Paths(paths) => paths.iter().map(parent).collect(),
+            LogSubject::Paths(paths) => paths.iter().map(parent).collect(),
         };
 
         let mut log = CommitLog {
@@ -116,7 +116,7 @@ impl Repository {
 }
 
 impl CommitLog {
-    fn push(&mut self, commit: Commit) {
+    fn push(&mut self, commit: GitCommit) {
         if self.queued.insert(commit.id) {
             self.queue
                 .insert((commit.seconds, Reverse(self.queued.len())), commit);
@@ -124,7 +124,7 @@ impl CommitLog {
     }
 
     /// Processes one commit. Returns an entry if the commit changed the subject.
-    fn step(&mut self, commit: Commit) -> Result<Option<LogEntry>, GitError> {
+    fn step(&mut self, commit: GitCommit) -> Result<Option<LogEntry>, GitError> {
         let is_shallow_boundary = self.shallow_boundaries.contains(&commit.id);
         let mut parents = Vec::new();
         for id in commit.parents.iter().filter(|_| !is_shallow_boundary) {
@@ -151,7 +151,7 @@ impl CommitLog {
     ///
     /// Packs store versions of a directory as chains of deltas. If the newest version is at the end of the chain, reading backwards in time
     /// rebuilds each version from the start of the chain. Reading forwards needs only one delta per version.
-    fn step_with_prefetch(&mut self, commit: Commit) -> Result<Option<LogEntry>, GitError> {
+    fn step_with_prefetch(&mut self, commit: GitCommit) -> Result<Option<LogEntry>, GitError> {
         let parent = commit
             .parents
             .first()
@@ -208,7 +208,7 @@ impl CommitLog {
         if before == Some(after) {
             return Ok(true);
         }
-        let Subject::Workspace(scope) = &self.subject else {
+        let LogSubject::Workspace(scope) = &self.subject else {
             let new = self.path_states(after)?;
             return match before {
                 Some(before) => Ok(*self.path_states(before)? == *new),
@@ -245,7 +245,7 @@ impl CommitLog {
         if let Some(states) = self.states.get(&tree) {
             return Ok(Arc::clone(states));
         }
-        let Subject::Paths(paths) = &self.subject else {
+        let LogSubject::Paths(paths) = &self.subject else {
             return Ok(Arc::from([]));
         };
         let top = DirRef::Object(tree);

@@ -2,7 +2,7 @@
 
 use super::error::GitError;
 use super::odb::{MAX_OBJECT_SIZE, Odb, reason, unreadable};
-use super::revision::{Commit, read_commit};
+use super::revision::{GitCommit, read_commit};
 use super::trust::{belongs_to, check_git_files};
 use gix::discover::upwards;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// The repository that contains a workspace.
 #[derive(Debug, Clone)]
-pub struct Repository {
+pub struct GitRepository {
     pub(super) odb: Arc<Odb>,
     /// The canonical path of the workspace. `None` in a bare repository.
     pub(super) root: Option<PathBuf>,
@@ -22,9 +22,9 @@ pub struct Repository {
 pub enum GitHead {
     Branch {
         name: String,
-        commit: Commit,
+        commit: GitCommit,
     },
-    Detached(Commit),
+    Detached(GitCommit),
     /// A branch without commits.
     Unborn {
         branch: String,
@@ -33,7 +33,7 @@ pub enum GitHead {
 
 impl GitHead {
     #[must_use]
-    pub fn commit(&self) -> Option<&Commit> {
+    pub fn commit(&self) -> Option<&GitCommit> {
         match self {
             Self::Branch { commit, .. } | Self::Detached(commit) => Some(commit),
             Self::Unborn { .. } => None,
@@ -41,7 +41,7 @@ impl GitHead {
     }
 }
 
-impl Repository {
+impl GitRepository {
     /// Finds the closest repository at or above the workspace's directory. It may be a linked worktree, a submodule, or a bare repository,
     /// in which only commits can be read.
     ///
@@ -189,7 +189,7 @@ impl Repository {
 
     /// # Errors
     /// As [`Self::head`], and if the branch has no commits yet.
-    pub fn head_commit(&self) -> Result<Commit, GitError> {
+    pub fn head_commit(&self) -> Result<GitCommit, GitError> {
         match self.head()? {
             GitHead::Branch { commit, .. } | GitHead::Detached(commit) => Ok(commit),
             GitHead::Unborn { branch } => Err(GitError::Unborn { branch }),

@@ -4,7 +4,7 @@
 
 use super::error::GitError;
 use super::odb::{Oid, damaged, missing, unreadable};
-use super::repository::{GitHead, Repository};
+use super::repository::{GitHead, GitRepository};
 use gix::objs::Kind;
 use gix::revision::Spec;
 use gix::revision::spec::parse;
@@ -12,7 +12,7 @@ use runi_model::diagnostics::similar_names;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Commit {
+pub struct GitCommit {
     pub id: Oid,
     /// The last commits of a shallow clone have parents that are missing from the clone.
     pub parents: Vec<Oid>,
@@ -29,11 +29,11 @@ pub struct Commit {
 /// Two sides to compare, from a text such as `A..B`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevisionRange {
-    pub base: Commit,
+    pub base: GitCommit,
     /// `A`, or `merge-base of A and B`.
     pub base_name: String,
     /// `None` if the text has only one revision, which is compared with the working copy.
-    pub head: Option<Commit>,
+    pub head: Option<GitCommit>,
     pub head_name: Option<String>,
 }
 
@@ -42,7 +42,7 @@ pub struct RevisionRange {
 pub struct DefaultBranch {
     /// The short name, such as `main` or `origin/main`.
     pub name: String,
-    pub commit: Commit,
+    pub commit: GitCommit,
 }
 
 /// The maximum length of a revision in bytes.
@@ -50,13 +50,13 @@ const MAX_LENGTH: usize = 1_000;
 
 const COMMON_DEFAULT_BRANCHES: [&str; 3] = ["main", "master", "trunk"];
 
-impl Repository {
+impl GitRepository {
     /// Resolves a revision: a branch, a tag, a remote branch, or an id or its first digits. Suffixes such as `HEAD~3`, `main^2` and
     /// `main@{yesterday}` are supported. In `:/text` and `^{/text}`, the text is literal and not a pattern.
     ///
     /// # Errors
     /// If the revision is unknown, is not a commit, or is missing from a shallow clone.
-    pub fn resolve(&self, revision: &str) -> Result<Commit, GitError> {
+    pub fn resolve(&self, revision: &str) -> Result<GitCommit, GitError> {
         self.odb.with(|repo| {
             if revision.is_empty()
                 || revision.len() > MAX_LENGTH
@@ -87,7 +87,7 @@ impl Repository {
 
     /// # Errors
     /// If the commit is missing from this clone.
-    pub fn commit(&self, id: Oid) -> Result<Commit, GitError> {
+    pub fn commit(&self, id: Oid) -> Result<GitCommit, GitError> {
         self.odb
             .with(|repo| read_commit(repo, id.0, &id.to_string()))
     }
@@ -96,7 +96,7 @@ impl Repository {
     ///
     /// # Errors
     /// If there is none, either because the histories are unrelated or because a shallow clone does not contain it.
-    pub fn merge_base(&self, one: &Commit, other: &Commit) -> Result<Commit, GitError> {
+    pub fn merge_base(&self, one: &GitCommit, other: &GitCommit) -> Result<GitCommit, GitError> {
         self.odb.with(|repo| {
             let base = repo
                 .merge_base(one.id.0, other.id.0)
@@ -371,7 +371,7 @@ pub(super) fn read_commit(
     repo: &gix::Repository,
     id: gix::ObjectId,
     revision: &str,
-) -> Result<Commit, GitError> {
+) -> Result<GitCommit, GitError> {
     let object = repo
         .try_find_object(id)
         .map_err(|error| damaged(&error))?
@@ -414,7 +414,7 @@ pub(super) fn read_commit(
     // The time only affects the order of commits, so an invalid one is not an error.
     let time = decoded.time().unwrap_or_default();
 
-    Ok(Commit {
+    Ok(GitCommit {
         id: Oid(id),
         parents: decoded.parents().map(Oid).collect(),
         author: author.trim().name.to_string(),

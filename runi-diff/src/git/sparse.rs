@@ -5,10 +5,10 @@
 use super::dir::DirReader;
 use super::error::GitError;
 use super::odb::Odb;
-use super::repository::Repository;
+use super::repository::GitRepository;
 use super::tree::{file_stat, read_workspace_file};
 use runi_lang::workspace::WorkingCopy;
-use runi_lang::workspace::files::{Entry, FileTree, Scope, Stat};
+use runi_lang::workspace::files::{FileEntry, FileStat, FileTree, WorkspaceScope};
 use runi_lang::workspace::manifest;
 use runi_model::diagnostic::Diagnostic;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ struct SparseWorkingCopy {
     odb: Arc<Odb>,
 }
 
-impl Repository {
+impl GitRepository {
     /// The workspace files on disk. Files that a sparse checkout leaves out are read from the index.
     ///
     /// # Errors
@@ -33,8 +33,9 @@ impl Repository {
     pub fn working_tree(&self) -> Result<Arc<dyn FileTree>, GitError> {
         let disk = WorkingCopy::new(self.working_copy()?);
         let text = disk.read(manifest::FILE).unwrap_or_default();
-        let scope =
-            Scope::of(&manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest);
+        let scope = WorkspaceScope::of(
+            &manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest,
+        );
         let mut sparse_files = self.sparse_files(&DirReader::new(Arc::clone(&self.odb)), &scope)?;
         sparse_files.retain(|path, _| disk.stat(path).is_none());
         if sparse_files.is_empty() {
@@ -49,10 +50,10 @@ impl Repository {
 }
 
 impl FileTree for SparseWorkingCopy {
-    fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
+    fn list(&self, scope: &WorkspaceScope) -> io::Result<Vec<FileEntry>> {
         let mut entries = self.disk.list(scope)?;
         let entry = |(path, id): (&Arc<str>, &gix::ObjectId)| {
-            Some(Entry {
+            Some(FileEntry {
                 path: Arc::clone(path),
                 role: scope.role(path)?,
                 stat: file_stat(&self.odb, *id),
@@ -70,7 +71,7 @@ impl FileTree for SparseWorkingCopy {
         }
     }
 
-    fn stat(&self, path: &str) -> Option<Stat> {
+    fn stat(&self, path: &str) -> Option<FileStat> {
         self.sparse_files.get(path).map_or_else(
             || self.disk.stat(path),
             |id| Some(file_stat(&self.odb, *id)),

@@ -4,10 +4,10 @@
 
 use super::error::GitError;
 use super::odb::{Oid, unreadable};
-use super::repository::Repository;
-use super::revision::Commit;
+use super::repository::GitRepository;
+use super::revision::GitCommit;
 use gix::objs::Kind;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use std::cmp::Ordering;
 
 /// A tag that points to a commit.
@@ -26,7 +26,7 @@ pub struct GitTag {
 pub struct TagVersion {
     /// The text before the version, such as `trades/`. Usually empty.
     pub package: String,
-    pub version: Version,
+    pub version: SemanticVersion,
     /// `rc.1` in `1.0.0-rc.1`. Empty for a release.
     pub pre_release: String,
 }
@@ -93,7 +93,7 @@ impl PartialOrd for TagVersion {
     }
 }
 
-impl Repository {
+impl GitRepository {
     /// All tags of commits: versions in ascending order, then the others by name. Tags of files and of missing commits are left out.
     ///
     /// # Errors
@@ -139,7 +139,7 @@ impl Repository {
     ///
     /// # Errors
     /// As [`Self::tags`].
-    pub fn newest_version(&self, commit: &Commit) -> Result<Option<GitTag>, GitError> {
+    pub fn newest_version(&self, commit: &GitCommit) -> Result<Option<GitTag>, GitError> {
         for tag in self
             .tags()?
             .into_iter()

@@ -3,13 +3,13 @@
 use super::dir::{DirReader, DirRef, TreeEntry};
 use super::error::GitError;
 use super::odb::Odb;
-use super::repository::Repository;
-use super::revision::Commit;
+use super::repository::GitRepository;
+use super::revision::GitCommit;
 use super::walk::{SkippedEntry, TreeDiffWalk, TreeSnapshot};
 use gix::objs::Kind;
 use rayon::prelude::*;
 use runi_lang::syntax::MAX_BYTES;
-use runi_lang::workspace::files::{Entry, FileTree, Role, Scope, Stat};
+use runi_lang::workspace::files::{FileEntry, FileRole, FileStat, FileTree, WorkspaceScope};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::lock;
 use std::io;
@@ -30,12 +30,12 @@ pub struct GitTree {
     skipped: Mutex<Vec<SkippedEntry>>,
 }
 
-impl Repository {
+impl GitRepository {
     /// The workspace in a commit.
     ///
     /// # Errors
     /// If the commit's tree cannot be read.
-    pub fn tree(&self, commit: &Commit) -> Result<GitTree, GitError> {
+    pub fn tree(&self, commit: &GitCommit) -> Result<GitTree, GitError> {
         let dirs = DirReader::new(Arc::clone(&self.odb));
         let snapshot = self.commit_snapshot(commit);
         snapshot.find(&dirs, "")?;
@@ -60,7 +60,7 @@ impl Repository {
         })
     }
 
-    pub(super) fn commit_snapshot(&self, commit: &Commit) -> TreeSnapshot {
+    pub(super) fn commit_snapshot(&self, commit: &GitCommit) -> TreeSnapshot {
         TreeSnapshot {
             top: Some(DirRef::Object(commit.tree)),
             prefix: self.prefix.clone(),
@@ -115,7 +115,10 @@ impl GitTree {
     }
 
     /// The files of the workspace with their blobs, sorted by path.
-    fn files(&self, scope: &Scope) -> io::Result<Vec<(Arc<str>, Role, gix::ObjectId)>> {
+    fn files(
+        &self,
+        scope: &WorkspaceScope,
+    ) -> io::Result<Vec<(Arc<str>, FileRole, gix::ObjectId)>> {
         let mut found = Vec::new();
         let visit = |path: &str, role, [_, id]: [Option<gix::ObjectId>; 2]| {
             found.extend(id.map(|id| (Arc::<str>::from(path), role, id)));
@@ -135,8 +138,8 @@ impl GitTree {
 }
 
 /// A missing blob has size 0 here. Reading it returns the error.
-pub(super) fn file_stat(odb: &Odb, id: gix::ObjectId) -> Stat {
-    Stat {
+pub(super) fn file_stat(odb: &Odb, id: gix::ObjectId) -> FileStat {
+    FileStat {
         size: odb.blob_size(id).ok().flatten().unwrap_or_default(),
         modified_ns: 0,
         is_dir: false,
@@ -162,11 +165,11 @@ pub(super) fn read_workspace_file(odb: &Odb, id: gix::ObjectId) -> io::Result<Ve
 }
 
 impl FileTree for GitTree {
-    fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
+    fn list(&self, scope: &WorkspaceScope) -> io::Result<Vec<FileEntry>> {
         let files = self.files(scope)?;
         Ok(files
             .into_par_iter()
-            .map(|(path, role, id)| Entry {
+            .map(|(path, role, id)| FileEntry {
                 path,
                 role,
                 stat: file_stat(&self.dirs.odb, id),
@@ -174,7 +177,7 @@ impl FileTree for GitTree {
             .collect())
     }
 
-    fn paths(&self, scope: &Scope) -> io::Result<Vec<Arc<str>>> {
+    fn paths(&self, scope: &WorkspaceScope) -> io::Result<Vec<Arc<str>>> {
         Ok(self
             .files(scope)?
             .into_iter()
@@ -217,10 +220,10 @@ impl FileTree for GitTree {
             && gix::objs::compute_hash(id.kind(), Kind::Blob, bytes).ok() == Some(id)
     }
 
-    fn stat(&self, path: &str) -> Option<Stat> {
+    fn stat(&self, path: &str) -> Option<FileStat> {
         match self.snapshot.find(&self.dirs, path).ok()?? {
             TreeEntry::File(id) => Some(file_stat(&self.dirs.odb, id)),
-            TreeEntry::Dir(_) | TreeEntry::Submodule => Some(Stat {
+            TreeEntry::Dir(_) | TreeEntry::Submodule => Some(FileStat {
                 size: 0,
                 modified_ns: 0,
                 is_dir: true,

@@ -4,7 +4,7 @@ use super::dir::{DirReader, DirRef, TreeEntry, WalkBudget};
 use super::error::GitError;
 use super::ignored::{IgnoreFileIds, ignore_file_ids, rules};
 use super::tree_object::EntryDiff;
-use runi_lang::workspace::files::{Role, Scope};
+use runi_lang::workspace::files::{FileRole, WorkspaceScope};
 use runi_lang::workspace::ignored::IgnoreRules;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::git::rejected_entry;
@@ -137,17 +137,17 @@ struct DirWithRules {
 
 /// Called for each file that differs, with its path and its old and new blob id. The result decides whether to continue.
 pub(super) trait ChangeVisitor:
-    FnMut(&str, Role, [Option<gix::ObjectId>; 2]) -> ControlFlow<()>
+    FnMut(&str, FileRole, [Option<gix::ObjectId>; 2]) -> ControlFlow<()>
 {
 }
 
-impl<F: FnMut(&str, Role, [Option<gix::ObjectId>; 2]) -> ControlFlow<()>> ChangeVisitor for F {}
+impl<F: FnMut(&str, FileRole, [Option<gix::ObjectId>; 2]) -> ControlFlow<()>> ChangeVisitor for F {}
 
 /// A comparison of two snapshots. Each side has its own scope, because `Runi.toml` may differ.
 pub(super) struct TreeDiffWalk<'w, F> {
     dirs: &'w DirReader,
     prefix: &'w str,
-    scopes: [&'w Scope; 2],
+    scopes: [&'w WorkspaceScope; 2],
     /// Whether the scopes are equal, so that equal subtrees can be skipped.
     same_scope: bool,
     budget: WalkBudget,
@@ -161,7 +161,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
     pub(super) fn run(
         dirs: &'w DirReader,
         sides: [&'w TreeSnapshot; 2],
-        scopes: [&'w Scope; 2],
+        scopes: [&'w WorkspaceScope; 2],
         visit: F,
     ) -> Result<Vec<SkippedEntry>, GitError> {
         let prefix = sides
@@ -299,8 +299,8 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
 
     /// Reports an entry with an invalid name if it could be a workspace file.
     fn invalid_name(&mut self, path: &str, [_, new]: &[Option<TreeEntry>; 2]) {
-        let is_other_file =
-            matches!(new, Some(TreeEntry::File(_) | TreeEntry::Link)) && Role::of(path).is_none();
+        let is_other_file = matches!(new, Some(TreeEntry::File(_) | TreeEntry::Link))
+            && FileRole::of(path).is_none();
         if new.is_some() && !is_other_file {
             self.skip(1, path, SkipReason::Name);
         }
@@ -326,7 +326,8 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
             match entry {
                 // Ignore patterns are checked last, because most files of a repository do not belong to the workspace anyway.
                 TreeEntry::File(id)
-                    if Role::of(path).is_some() && !parent.rules.is_ignored(&full_path, false) =>
+                    if FileRole::of(path).is_some()
+                        && !parent.rules.is_ignored(&full_path, false) =>
                 {
                     files[side] = Some(*id)
                 }
@@ -339,7 +340,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
                         rules,
                     });
                 }
-                TreeEntry::Link if Role::of(path).is_some() => {
+                TreeEntry::Link if FileRole::of(path).is_some() => {
                     self.skip(side, path, SkipReason::Link)
                 }
                 TreeEntry::Submodule => self.skip(side, path, SkipReason::Submodule),
@@ -390,7 +391,7 @@ fn merge_by_name(differences: Vec<EntryDiff>) -> Vec<EntryDiff> {
 }
 
 /// The root directories of both scopes, without nested ones.
-fn roots(scopes: [&Scope; 2]) -> Vec<&str> {
+fn roots(scopes: [&WorkspaceScope; 2]) -> Vec<&str> {
     let mut all: Vec<&str> = scopes.iter().flat_map(|scope| scope.roots()).collect();
     all.sort_unstable();
     all.dedup();

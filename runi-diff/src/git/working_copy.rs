@@ -3,12 +3,12 @@
 use super::changed::{BlobIds, snapshot_ids};
 use super::dir::DirReader;
 use super::error::GitError;
-use super::repository::Repository;
+use super::repository::GitRepository;
 use gix::index::entry::{Flags, Mode, Stage, Stat};
 use gix::objs::Kind;
 use rayon::prelude::*;
 use runi_lang::workspace::WorkingCopy;
-use runi_lang::workspace::files::{FileTree, Scope};
+use runi_lang::workspace::files::{FileTree, WorkspaceScope};
 use runi_lang::workspace::manifest;
 use runi_model::diagnostic::Diagnostic;
 use std::io;
@@ -20,11 +20,11 @@ struct IndexComparison<'i> {
     index: Option<gix::worktree::Index>,
     options: gix::index::entry::stat::Options,
     hash: gix::hash::Kind,
-    repository: &'i Repository,
+    repository: &'i GitRepository,
     root: &'i Path,
 }
 
-impl Repository {
+impl GitRepository {
     /// The blob ids of all workspace files and `Runi.toml`, and diagnostics for files that are not read.
     ///
     /// A file counts as unchanged if its size, times and inode match the index entry, and it was not modified while the index was written.
@@ -34,7 +34,7 @@ impl Repository {
     pub(super) fn working_copy_ids(
         &self,
         dirs: &DirReader,
-        scope: &Scope,
+        scope: &WorkspaceScope,
     ) -> Result<(BlobIds, Vec<Diagnostic>), GitError> {
         let root = self.working_copy()?;
         let comparison = IndexComparison {
@@ -75,7 +75,7 @@ impl Repository {
     pub(super) fn sparse_files(
         &self,
         dirs: &DirReader,
-        scope: &Scope,
+        scope: &WorkspaceScope,
     ) -> Result<BlobIds, GitError> {
         let Some(index) = self.read_index()? else {
             return Ok(BlobIds::new());

@@ -6,7 +6,7 @@
 use super::dir::{DirRef, DirSummary, MAX_ENTRIES};
 use super::error::GitError;
 use super::ignored::{self, ignore_file_ids};
-use super::repository::Repository;
+use super::repository::GitRepository;
 use super::tree::GitTree;
 use super::walk::join;
 use rayon::prelude::*;
@@ -88,7 +88,7 @@ impl GitTree {
     }
 }
 
-impl Repository {
+impl GitRepository {
     /// The root directory of the working copy. `None` in a bare repository.
     #[must_use]
     pub fn top(&self) -> Option<PathBuf> {

@@ -2,11 +2,11 @@
 
 use super::{ColumnsToFollow, ImpactIndex, sorted, whole_columns};
 use crate::change::{ItemChange, ItemKind};
-use crate::finding::Hit;
+use crate::finding::ImpactHit;
 use crate::text::base_name;
 use runi_model::compatibility::rules::{P001, P002, P003, P004, R005, X005, X006};
-use runi_model::compatibility::{Group, Verdict};
-use runi_model::ir::{NodeId, NodeKind, Pipeline, Route, SinkNode};
+use runi_model::compatibility::{CompatibilityVerdict, RuleGroup};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SinkNode};
 use std::collections::BTreeSet;
 
 /// Whether a change can affect consumers or producers.
@@ -14,7 +14,11 @@ pub(crate) fn has_impact(change: &ItemChange) -> bool {
     // A wrong version number does not affect the data.
     let is_about_version = [X005.id, X006.id].contains(&change.rule.id);
     !is_about_version
-        && (change.consumer, change.producer) != (Verdict::Compatible, Verdict::Compatible)
+        && (change.consumer, change.producer)
+            != (
+                CompatibilityVerdict::Compatible,
+                CompatibilityVerdict::Compatible,
+            )
 }
 
 impl ImpactIndex<'_> {
@@ -22,7 +26,7 @@ impl ImpactIndex<'_> {
     ///
     /// Use the plans of the old version for changed and removed items, and those of the new version for added ones.
     #[must_use]
-    pub fn change_hits(&self, change: &ItemChange) -> Vec<Hit> {
+    pub fn change_hits(&self, change: &ItemChange) -> Vec<ImpactHit> {
         if !has_impact(change) {
             return Vec::new();
         }
@@ -34,7 +38,7 @@ impl ImpactIndex<'_> {
         match change.item.kind {
             ItemKind::Workspace => Vec::new(),
             // The change affects only producers: sinks that write the data, and sources that check it.
-            ItemKind::Contract if change.consumer == Verdict::Compatible => {
+            ItemKind::Contract if change.consumer == CompatibilityVerdict::Compatible => {
                 let sources = self
                     .by_contract
                     .get(name.as_str())
@@ -47,7 +51,7 @@ impl ImpactIndex<'_> {
                 sorted(hits.collect())
             }
             // The sinks under the contract now write other values, such as those of another mask.
-            ItemKind::Contract if change.rule.group == Group::Governance => {
+            ItemKind::Contract if change.rule.group == RuleGroup::Governance => {
                 let hits = self
                     .contract_hits(name, &change.columns)
                     .into_iter()
@@ -71,7 +75,7 @@ impl ImpactIndex<'_> {
             ItemKind::Scenario if change.rule.id == R005.id => self.switch_hits(name, sink()),
             ItemKind::Scenario if change.rule.id == P004.id => self.row_hits(name, &change.part),
             ItemKind::Scenario => match change.rule.group {
-                Group::Delivery | Group::Governance => {
+                RuleGroup::Delivery | RuleGroup::Governance => {
                     let hits = self
                         .sink_hits(name, sink())
                         .into_iter()
@@ -89,14 +93,14 @@ impl ImpactIndex<'_> {
 
     /// The consumers of a sink's output. An empty name includes all sinks of the scenario.
     #[must_use]
-    pub fn sink_hits(&self, scenario: &str, sink: &str) -> Vec<Hit> {
+    pub fn sink_hits(&self, scenario: &str, sink: &str) -> Vec<ImpactHit> {
         self.hits_of_sinks(scenario, |_, node| {
             sink.is_empty() || base_name(&node.name) == base_name(sink)
         })
     }
 
     /// The sink itself, whose output is another one now. An empty name includes all sinks of the scenario.
-    fn own_sink_hits(&self, scenario: &str, name: &str) -> Vec<Hit> {
+    fn own_sink_hits(&self, scenario: &str, name: &str) -> Vec<ImpactHit> {
         let plans = self
             .own_plans()
             .filter(|(_, plan)| plan.pipeline.scenario == scenario);
@@ -110,7 +114,7 @@ impl ImpactIndex<'_> {
     }
 
     /// The consumers of a sink, and of the sinks that get the rows which its condition leaves.
-    fn switch_hits(&self, scenario: &str, sink: &str) -> Vec<Hit> {
+    fn switch_hits(&self, scenario: &str, sink: &str) -> Vec<ImpactHit> {
         self.hits_of_sinks(scenario, |pipeline, node| {
             let Some(at) = pipeline
                 .sinks
@@ -124,19 +128,19 @@ impl ImpactIndex<'_> {
                 .iter()
                 .skip(at)
                 .any(|other| std::ptr::eq(other, node))
-                && matches!(node.route, Route::When(_));
+                && matches!(node.route, RowRoute::When(_));
             let has_same_input = pipeline
                 .sinks
                 .get(at)
                 .is_some_and(|sink| sink.input == node.input);
             base_name(&node.name) == base_name(sink)
-                || (has_same_input && (is_later || node.route == Route::Otherwise))
+                || (has_same_input && (is_later || node.route == RowRoute::Otherwise))
         })
     }
 
     /// The consumers of the rows that a source, step or sink gives. An empty name includes the whole scenario.
-    fn row_hits(&self, scenario: &str, part: &str) -> Vec<Hit> {
-        let mut hits: BTreeSet<Hit> = BTreeSet::new();
+    fn row_hits(&self, scenario: &str, part: &str) -> Vec<ImpactHit> {
+        let mut hits: BTreeSet<ImpactHit> = BTreeSet::new();
         for (_, plan) in self
             .own_plans()
             .filter(|(_, plan)| plan.pipeline.scenario == scenario)
@@ -149,7 +153,7 @@ impl ImpactIndex<'_> {
         hits.extend(self.hits_of_sinks(scenario, |pipeline, sink| {
             part.is_empty()
                 || base_name(&sink.name) == part
-                || sink.route == Route::Invalid
+                || sink.route == RowRoute::Invalid
                 || reads_from(pipeline, sink.input, part)
         }));
         sorted(hits)
@@ -160,7 +164,7 @@ impl ImpactIndex<'_> {
         &self,
         scenario: &str,
         is_wanted: impl Fn(&Pipeline, &SinkNode) -> bool,
-    ) -> Vec<Hit> {
+    ) -> Vec<ImpactHit> {
         let mut hits = BTreeSet::new();
         let mut start = ColumnsToFollow::new();
         for (_, plan) in self
@@ -187,12 +191,12 @@ impl ImpactIndex<'_> {
 
     /// The locations that use the columns which a step computes.
     #[must_use]
-    pub fn stage_hits(&self, scenario: &str, name: &str) -> Vec<Hit> {
+    pub fn stage_hits(&self, scenario: &str, name: &str) -> Vec<ImpactHit> {
         self.column_hits(scenario, name, &[])
     }
 
     /// The locations that use some of the columns which a step computes, or all if `columns` is empty.
-    fn column_hits(&self, scenario: &str, name: &str, columns: &[String]) -> Vec<Hit> {
+    fn column_hits(&self, scenario: &str, name: &str, columns: &[String]) -> Vec<ImpactHit> {
         let mut nodes = Vec::new();
         for (plan_index, plan) in self
             .own_plans()

@@ -1,8 +1,8 @@
 //! What uses a column, for `runi lineage --impact`.
 
 use super::{ImpactIndex, sorted};
-use crate::finding::Hit;
-use runi_model::ir::{ContractBinding, NodeKind, Pipeline, Route, SinkNode};
+use crate::finding::ImpactHit;
+use runi_model::ir::{ContractBinding, NodeKind, Pipeline, RowRoute, SinkNode};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ impl ImpactIndex<'_> {
     /// The locations that use a column of sources or sinks, also through other scenarios. `of` is the name of a contract, a source or a sink, and
     /// `None` stands for all. Returns `None` if none of them has the column.
     #[must_use]
-    pub fn uses_of(&self, of: Option<&str>, column: &str) -> Option<Vec<Hit>> {
+    pub fn uses_of(&self, of: Option<&str>, column: &str) -> Option<Vec<ImpactHit>> {
         let is_named = |name: &str, contract: &Option<Arc<ContractBinding>>| {
             of.is_none_or(|of| {
                 of == name
@@ -53,7 +53,7 @@ impl ImpactIndex<'_> {
     }
 
     /// Adds the outputs whose rows may depend on a condition with the column. Their hits have a sink, but no column of it.
-    fn with_selected_outputs(&self, hits: Vec<Hit>) -> Vec<Hit> {
+    fn with_selected_outputs(&self, hits: Vec<ImpactHit>) -> Vec<ImpactHit> {
         let plans: BTreeMap<&String, usize> = self
             .own_plans()
             .map(|(at, plan)| (&plan.pipeline.scenario, at))
@@ -80,7 +80,7 @@ impl ImpactIndex<'_> {
                 sinks_after(plan.pipeline, line).filter(|sink| seen.insert((at, &sink.name)))
             {
                 if !listed.contains(&(plan.pipeline.scenario.clone(), sink.name.clone())) {
-                    hits.insert(Hit {
+                    hits.insert(ImpactHit {
                         sink: Some(sink.name.clone()),
                         ..self.hit(plan, &sink.origin, &sink.name, "", distance)
                     });
@@ -112,6 +112,7 @@ fn sinks_after(pipeline: &Pipeline, line: u32) -> impl Iterator<Item = &SinkNode
         reached.extend((reads || node.origin.line == line).then_some(node.id));
     }
     pipeline.sinks.iter().filter(move |sink| {
-        sink.route != Route::Invalid && (sink.origin.line == line || reached.contains(&sink.input))
+        sink.route != RowRoute::Invalid
+            && (sink.origin.line == line || reached.contains(&sink.input))
     })
 }

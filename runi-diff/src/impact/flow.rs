@@ -3,9 +3,11 @@
 //! As in the lineage of sinks, a guard selects rows and does not influence values.
 
 use crate::text::base_name;
-use runi_model::ir::{Node, NodeKind, Origin, Pipeline, QueryNode, Route, RowAction, RowsNode};
+use runi_model::ir::{
+    NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowRoute, RowsNode, SourceOrigin,
+};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Bindings, Certainty, Influence, SqlEngine};
+use runi_model::sql::{Influence, LineageCertainty, SqlBindings, SqlEngine};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
@@ -22,7 +24,7 @@ pub(super) struct ColumnRead {
     /// The followed column.
     pub(super) source: String,
     /// The location of the stage in its feature file.
-    pub(super) origin: Origin,
+    pub(super) origin: SourceOrigin,
     /// `None` if the column only selects rows.
     pub(super) influence: Option<Influence>,
 }
@@ -36,7 +38,7 @@ pub(super) struct ImpactFlow {
 }
 
 /// The columns that a step computes.
-pub(super) fn computed_columns(node: &Node) -> Vec<String> {
+pub(super) fn computed_columns(node: &PipelineNode) -> Vec<String> {
     match &node.kind {
         NodeKind::Source(_) => Vec::new(),
         NodeKind::Query(_) => node.schema.names().map(str::to_owned).collect(),
@@ -129,7 +131,7 @@ pub(super) fn flow(
         ) else {
             continue;
         };
-        if let Route::When(sql) = &sink.route {
+        if let RowRoute::When(sql) = &sink.route {
             let mut stage = StageReads {
                 reads: &mut flow.reads,
                 name: &sink.name,
@@ -143,7 +145,9 @@ pub(super) fn flow(
             .columns
             .iter()
             .filter_map(|column| Some((column.name.clone(), lineage.get(&column.name)?.clone())));
-        let written: ViewLineage = written.filter(|_| sink.route != Route::Invalid).collect();
+        let written: ViewLineage = written
+            .filter(|_| sink.route != RowRoute::Invalid)
+            .collect();
         if !written.is_empty() {
             flow.sinks.insert(index, written);
         }
@@ -156,7 +160,7 @@ pub(super) fn flow(
 struct StageReads<'a> {
     reads: &'a mut Vec<ColumnRead>,
     name: &'a str,
-    origin: &'a Origin,
+    origin: &'a SourceOrigin,
     engine: &'a dyn SqlEngine,
 }
 
@@ -197,7 +201,7 @@ impl StageReads<'_> {
         &mut self,
         sql: &str,
         schema: &Schema,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
         lineage: &ViewLineage,
     ) {
         if lineage.is_empty() {
@@ -213,7 +217,7 @@ impl StageReads<'_> {
         &self,
         sql: &str,
         schema: &Schema,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Vec<(String, Influence)> {
         match self.engine.expr(sql, schema, bindings) {
             Ok(typed) => typed
@@ -363,7 +367,7 @@ impl StageReads<'_> {
         &mut self,
         query: &QueryNode,
         pipeline: &Pipeline,
-        node: &Node,
+        node: &PipelineNode,
         by_node: &[ViewLineage],
     ) -> ViewLineage {
         let empty = ViewLineage::new();
@@ -419,7 +423,7 @@ impl StageReads<'_> {
                 }
                 add_sources(&mut sources, lineage.get(&read.column), how.influence);
             }
-            if matches!(column.certainty, Certainty::Opaque(_)) {
+            if matches!(column.certainty, LineageCertainty::Opaque(_)) {
                 for (view, _) in &views {
                     view_lineage(view).values().for_each(|view| {
                         add_sources(&mut sources, Some(view), Influence::Transformation)

@@ -19,12 +19,14 @@ mod shared_data;
 
 pub(crate) use change::has_impact;
 
-use super::finding::Hit;
+use super::finding::ImpactHit;
 use super::text::base_name;
 use data_path::DataPath;
 use flow::{ImpactFlow, ViewLineage, flow};
 use runi_model::glob::parents;
-use runi_model::ir::{Node, NodeKind, Origin, Pipeline, QueryNode, Route, RowsNode, SinkNode};
+use runi_model::ir::{
+    NodeKind, Pipeline, PipelineNode, QueryNode, RowRoute, RowsNode, SinkNode, SourceOrigin,
+};
 use runi_model::sql::{Influence, SqlEngine};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -148,7 +150,7 @@ impl<'a> ImpactIndex<'a> {
                 .sinks
                 .iter()
                 .enumerate()
-                .filter(|(_, sink)| package.is_some() && sink.route != Route::Invalid)
+                .filter(|(_, sink)| package.is_some() && sink.route != RowRoute::Invalid)
             {
                 self.external_sinks.extend(
                     DataPath::new(directory, &sink.location.path).map(|path| (path, (plan, index))),
@@ -169,7 +171,7 @@ impl<'a> ImpactIndex<'a> {
     /// If a column only selects rows (in a guard, a filter, a join key or a promise), the hit has no influence, and the column is not
     /// followed further.
     #[must_use]
-    pub fn contract_hits(&self, contract: &str, columns: &[String]) -> Vec<Hit> {
+    pub fn contract_hits(&self, contract: &str, columns: &[String]) -> Vec<ImpactHit> {
         let own = self
             .by_contract
             .get(contract)
@@ -189,7 +191,7 @@ impl<'a> ImpactIndex<'a> {
         contract: &str,
         sources: Vec<PlanPosition>,
         columns: &[String],
-    ) -> Vec<Hit> {
+    ) -> Vec<ImpactHit> {
         let mut start = ColumnsToFollow::new();
         let mut hits = BTreeSet::new();
         for position in sources {
@@ -235,7 +237,7 @@ impl<'a> ImpactIndex<'a> {
 
     /// The locations that use a reusable step (`Name`, `Name@2`) or the columns that it computes. `columns` limits the latter, if not empty.
     #[must_use]
-    pub fn step_hits(&self, step: &str, columns: &[String]) -> Vec<Hit> {
+    pub fn step_hits(&self, step: &str, columns: &[String]) -> Vec<ImpactHit> {
         self.node_hits(
             self.by_step.get(step).into_iter().flatten().copied(),
             columns,
@@ -243,7 +245,11 @@ impl<'a> ImpactIndex<'a> {
     }
 
     /// These nodes, and the locations that use the columns which they compute. `columns` limits the latter, if not empty.
-    fn node_hits(&self, nodes: impl Iterator<Item = PlanPosition>, columns: &[String]) -> Vec<Hit> {
+    fn node_hits(
+        &self,
+        nodes: impl Iterator<Item = PlanPosition>,
+        columns: &[String],
+    ) -> Vec<ImpactHit> {
         let mut start = ColumnsToFollow::new();
         let mut hits = BTreeSet::new();
         for position in nodes {
@@ -266,7 +272,7 @@ impl<'a> ImpactIndex<'a> {
     /// The sinks that write these columns of a contract, or the contract at all if `columns` is empty. New requirements of a contract
     /// affect them. Includes sinks of other workspaces that write data which this workspace reads under the contract.
     #[must_use]
-    pub fn writer_hits(&self, contract: &str, columns: &[String]) -> Vec<Hit> {
+    pub fn writer_hits(&self, contract: &str, columns: &[String]) -> Vec<ImpactHit> {
         let own_sinks = self
             .own_plans()
             .flat_map(|(_, plan)| plan.pipeline.sinks.iter().map(move |sink| (plan, sink)));
@@ -281,7 +287,7 @@ impl<'a> ImpactIndex<'a> {
             .filter(|(_, sink)| has_contract(sink))
             .chain(self.external_writers(contract))
         {
-            let sink_hit = Hit {
+            let sink_hit = ImpactHit {
                 sink: Some(sink.name.clone()),
                 contract: sink
                     .contract
@@ -301,7 +307,7 @@ impl<'a> ImpactIndex<'a> {
             };
             for column in columns.iter().filter(is_written) {
                 let (column, output) = (column.clone(), Some(column.clone()));
-                hits.insert(Hit {
+                hits.insert(ImpactHit {
                     column,
                     output,
                     influence: Some(Influence::Identity),
@@ -313,7 +319,7 @@ impl<'a> ImpactIndex<'a> {
         sorted(hits)
     }
 
-    fn node(&self, (plan, node): PlanPosition) -> Option<(&IndexedPlan<'a>, &'a Node)> {
+    fn node(&self, (plan, node): PlanPosition) -> Option<(&IndexedPlan<'a>, &'a PipelineNode)> {
         let plan = self.plans.get(plan)?;
         Some((plan, plan.pipeline.nodes.get(node)?))
     }
@@ -333,7 +339,7 @@ impl<'a> ImpactIndex<'a> {
         start: ColumnsToFollow,
         whole_rows: bool,
         mut distance: u32,
-        hits: &mut BTreeSet<Hit>,
+        hits: &mut BTreeSet<ImpactHit>,
     ) {
         let mut current = start;
         // The followed columns, by plan, node, column and source.
@@ -401,7 +407,7 @@ impl<'a> ImpactIndex<'a> {
         let exact = self.by_path.get(path.as_str()).into_iter().flatten();
         // A source can read the directory in which the file is, or some of the partitions of the output.
         let has_file = |reader: &&PlanPosition| {
-            matches!(self.node(**reader), Some((_, Node { kind: NodeKind::Source(source), .. }))
+            matches!(self.node(**reader), Some((_, PipelineNode { kind: NodeKind::Source(source), .. }))
                 if source.location.format.record_format().has_file(path.as_str()))
         };
         let above = parents(path.as_str())
@@ -431,11 +437,11 @@ impl<'a> ImpactIndex<'a> {
     fn hit(
         &self,
         plan: &IndexedPlan<'_>,
-        origin: &Origin,
+        origin: &SourceOrigin,
         stage: &str,
         column: &str,
         distance: u32,
-    ) -> Hit {
+    ) -> ImpactHit {
         let path = match plan.package {
             None => origin.path.clone(),
             Some(_) => data_path::relative(
@@ -444,7 +450,7 @@ impl<'a> ImpactIndex<'a> {
             ),
         };
 
-        Hit {
+        ImpactHit {
             scenario: plan.pipeline.scenario.clone(),
             path,
             line: origin.line,
@@ -452,7 +458,7 @@ impl<'a> ImpactIndex<'a> {
             column: column.to_owned(),
             distance,
             package: plan.package.map(str::to_owned),
-            ..Hit::default()
+            ..ImpactHit::default()
         }
     }
 
@@ -462,11 +468,11 @@ impl<'a> ImpactIndex<'a> {
         plan: &IndexedPlan<'_>,
         flow: &ImpactFlow,
         distance: u32,
-        hits: &mut BTreeSet<Hit>,
+        hits: &mut BTreeSet<ImpactHit>,
     ) {
         for read in &flow.reads {
             let hit = self.hit(plan, &read.origin, &read.stage, &read.source, distance);
-            hits.insert(Hit {
+            hits.insert(ImpactHit {
                 influence: read.influence,
                 ..hit
             });
@@ -488,7 +494,7 @@ impl<'a> ImpactIndex<'a> {
                         Some(column.clone()),
                         Some(*influence),
                     );
-                    hits.insert(Hit {
+                    hits.insert(ImpactHit {
                         sink,
                         contract: contract.clone(),
                         output,
@@ -562,8 +568,8 @@ fn merge(into: &mut ViewLineage, from: &ViewLineage) {
 }
 
 /// Sorted by distance, then by package, path and line.
-fn sorted(hits: BTreeSet<Hit>) -> Vec<Hit> {
-    let mut hits: Vec<Hit> = hits.into_iter().collect();
+fn sorted(hits: BTreeSet<ImpactHit>) -> Vec<ImpactHit> {
+    let mut hits: Vec<ImpactHit> = hits.into_iter().collect();
     hits.sort_by(|a, b| {
         (a.distance, &a.package, &a.path, a.line, a)
             .cmp(&(b.distance, &b.package, &b.path, b.line, b))

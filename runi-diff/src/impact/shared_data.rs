@@ -2,7 +2,7 @@
 //! for it, or none.
 
 use super::{DataPath, ImpactIndex, IndexedPlan, PlanPosition};
-use runi_model::ir::{NodeKind, Route, SinkNode};
+use runi_model::ir::{NodeKind, RowRoute, SinkNode};
 
 impl<'a> ImpactIndex<'a> {
     /// Sources of other workspaces that read data of this contract: the files of its sources, and the outputs of its sinks.
@@ -17,7 +17,7 @@ impl<'a> ImpactIndex<'a> {
                 .pipeline
                 .sinks
                 .iter()
-                .filter(|sink| sink.route != Route::Invalid);
+                .filter(|sink| sink.route != RowRoute::Invalid);
             let sinks = sinks.filter(|sink| {
                 sink.contract
                     .as_ref()

@@ -2,17 +2,20 @@
 
 use super::CompatibilityJudge;
 use crate::change::{ChangedItem, ItemChange, ItemKind};
-use crate::finding::Decision;
+use crate::finding::FindingDecision;
 use crate::text::tag_key;
 use runi_model::compatibility::rules;
-use runi_model::contract::{Accept, Contract};
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::contract::{AcceptedChange, Contract};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::history::{accept_expired, accept_not_owner, accept_unknown_rule};
 
 /// The `@accept` tags of a contract, with their locations.
-pub(super) fn of_contract<'c>(contract: &'c Contract, path: &str) -> Vec<(&'c Accept, Place)> {
-    let place = |index| {
-        Place::item(
+pub(super) fn of_contract<'c>(
+    contract: &'c Contract,
+    path: &str,
+) -> Vec<(&'c AcceptedChange, DiagnosticSpan)> {
+    let span = |index| {
+        DiagnosticSpan::item(
             path,
             format!("{}/{}", contract.name, tag_key("@accept", index)),
         )
@@ -21,7 +24,7 @@ pub(super) fn of_contract<'c>(contract: &'c Contract, path: &str) -> Vec<(&'c Ac
         .accepted
         .iter()
         .enumerate()
-        .map(|(index, accept)| (accept, place(index)))
+        .map(|(index, accept)| (accept, span(index)))
         .collect()
 }
 
@@ -30,10 +33,10 @@ impl CompatibilityJudge<'_> {
     pub(super) fn valid_accepts<'c>(
         &self,
         item: &ChangedItem,
-        accepts: Vec<(&'c Accept, Place)>,
+        accepts: Vec<(&'c AcceptedChange, DiagnosticSpan)>,
         path: &str,
         problems: &mut Vec<Diagnostic>,
-    ) -> Vec<&'c Accept> {
+    ) -> Vec<&'c AcceptedChange> {
         let mut valid = Vec::new();
         let owners = if accepts.is_empty() {
             Vec::new()
@@ -41,16 +44,16 @@ impl CompatibilityJudge<'_> {
             (self.owners)(path)
         };
 
-        for (accept, place) in accepts {
+        for (accept, span) in accepts {
             // These accept a finding of `runi test --properties`.
             let is_property = runi_model::diagnostics::properties::ALL
                 .iter()
                 .any(|code| code.id == accept.rule);
             if rules::find(&accept.rule).is_none() && !is_property {
-                problems.push(accept_unknown_rule(place, &item.name, &accept.rule));
+                problems.push(accept_unknown_rule(span, &item.name, &accept.rule));
             } else if accept.until < self.today {
                 problems.push(accept_expired(
-                    place,
+                    span,
                     &item.name,
                     &accept.rule,
                     &accept.until.to_string(),
@@ -63,7 +66,7 @@ impl CompatibilityJudge<'_> {
                 valid.push(accept);
             } else {
                 problems.push(accept_not_owner(
-                    place,
+                    span,
                     &item.name,
                     &accept.rule,
                     &accept.by,
@@ -77,9 +80,12 @@ impl CompatibilityJudge<'_> {
 }
 
 /// `Decision::Accepted` if one of the `@accept` tags covers the change.
-pub(super) fn accepted(accepts: &[&Accept], change: &ItemChange) -> Option<Decision> {
+pub(super) fn accepted(
+    accepts: &[&AcceptedChange],
+    change: &ItemChange,
+) -> Option<FindingDecision> {
     let accept = accepts.iter().find(|accept| covers(accept, change))?;
-    Some(Decision::Accepted {
+    Some(FindingDecision::Accepted {
         by: accept.by.clone(),
         because: accept.because.clone(),
         until: accept.until,
@@ -89,7 +95,7 @@ pub(super) fn accepted(accepts: &[&Accept], change: &ItemChange) -> Option<Decis
 /// Whether an `@accept` covers a change: the rule must match, and `on=` must be absent, the changed part, or its parent.
 ///
 /// The parent is the column that contains a nested field, or the sink that contains a column.
-fn covers(accept: &Accept, change: &ItemChange) -> bool {
+fn covers(accept: &AcceptedChange, change: &ItemChange) -> bool {
     let is_parent = |on: &String| match change.item.kind {
         ItemKind::Contract => change.columns.contains(on),
         ItemKind::Workspace => false,

@@ -2,7 +2,7 @@
 
 use super::{CompatibilityJudge, ItemContext};
 use crate::change::ItemChange;
-use runi_model::compatibility::Verdict::{Breaking, Compatible};
+use runi_model::compatibility::CompatibilityVerdict::{Breaking, Compatible};
 use runi_model::compatibility::rules::{F003, F004, F007, F009, F014, X001};
 use runi_model::contract::Contract;
 use runi_model::scalar::Date;

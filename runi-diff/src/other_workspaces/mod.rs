@@ -15,7 +15,7 @@ use super::plans::PlanOptions;
 use super::request::RepositoryFiles;
 use super::selection::SelectionSeeds;
 use super::side::DiffSide;
-use crate::git::Repository;
+use crate::git::GitRepository;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::history::{search_incomplete, too_many_workspaces};
 use runi_model::ir::Pipeline;
@@ -30,7 +30,7 @@ const MAX_WORKSPACES: usize = 256;
 #[derive(Clone, Copy)]
 pub(super) struct WorkspaceSearch<'a> {
     /// `None` if two paths are compared.
-    pub(super) repository: Option<&'a Repository>,
+    pub(super) repository: Option<&'a GitRepository>,
     pub(super) side: &'a DiffSide,
     /// Gives access to the other workspaces of the side.
     pub(super) files: &'a RepositoryFiles,

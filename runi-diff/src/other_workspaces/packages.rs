@@ -1,16 +1,16 @@
 //! Finds the packages of `Runi.toml` among the workspaces of the repository, and names the workspaces.
 
 use super::workspace::SearchedWorkspace;
-use crate::git::Repository;
-use runi_lang::workspace::manifest::{Manifest, PackageSource};
+use crate::git::GitRepository;
+use runi_lang::workspace::manifest::{PackageSource, WorkspaceManifest};
 use runi_model::path::normalized;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The packages of a manifest that are workspaces of this repository: their names by directory.
 pub(super) fn find(
-    manifest: &Manifest,
-    repository: &Repository,
+    manifest: &WorkspaceManifest,
+    repository: &GitRepository,
     workspaces: &BTreeSet<String>,
 ) -> BTreeMap<String, String> {
     let mut names = BTreeMap::new();
@@ -51,7 +51,7 @@ fn local_path(address: &str) -> Option<PathBuf> {
 }
 
 /// Converts a path relative to the workspace to a directory of the repository. `None` if it is outside the repository.
-fn repository_directory(path: &Path, repository: &Repository) -> Option<String> {
+fn repository_directory(path: &Path, repository: &GitRepository) -> Option<String> {
     let top = repository.top()?;
     let absolute = normalized(&top.join(repository.prefix()).join(path));
     // A directory that only another version has cannot be canonicalized.

@@ -8,9 +8,9 @@ use crate::selection::{FileText, SelectionSeeds, read_texts};
 use crate::side::DiffSide;
 use rayon::prelude::*;
 use runi_lang::check::paths;
-use runi_lang::lower::{Items, read_model};
+use runi_lang::lower::{FileItems, read_model};
 use runi_lang::syntax::{FileKind, MAX_BYTES};
-use runi_lang::workspace::files::{FileTree, Role};
+use runi_lang::workspace::files::{FileRole, FileTree};
 use runi_lang::workspace::manifest::{self, Environment};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::history::workspace_not_followed;
@@ -160,7 +160,7 @@ impl SearchedWorkspace {
 
     /// `Some(true)` if a feature reads one of the paths, `Some(false)` if it only writes one.
     fn reads_or_writes(&self, path: &str, text: &str, wanted: &WantedPaths) -> Option<bool> {
-        let Items::Feature(feature) = read_model(path, FileKind::Feature, text).items else {
+        let FileItems::Feature(feature) = read_model(path, FileKind::Feature, text).items else {
             return None;
         };
         let overlap = |paths: &[String], wanted: &[DataPath]| {
@@ -190,7 +190,7 @@ impl SearchedWorkspace {
         };
 
         let read = || -> io::Result<(Vec<Arc<str>>, Vec<FileText>)> {
-            let paths = side.paths(Role::Feature)?;
+            let paths = side.paths(FileRole::Feature)?;
             let texts = read_texts(side, paths.clone())?;
             Ok((paths, texts))
         };
@@ -234,7 +234,7 @@ impl SearchedWorkspace {
             Err(error) => self.problem(manifest::FILE, &error.to_string()),
         }
         for problem in &mut problems {
-            problem.place.path = self.relative_path(&problem.place.path);
+            problem.span.path = self.relative_path(&problem.span.path);
         }
         self.plan_problems = problems;
     }

@@ -1,10 +1,10 @@
 //! Renders a changelog section for consumers of the data, in the format of <https://keepachangelog.com/en/1.1.0/>.
 
 use super::subject;
-use crate::finding::Finding;
-use crate::report::{Diff, Status};
+use crate::finding::DiffFinding;
+use crate::report::{ItemStatus, WorkspaceDiff};
 use runi_model::compatibility::rules::X006;
-use runi_model::compatibility::{Bump, Group};
+use runi_model::compatibility::{RuleGroup, VersionBump};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -15,18 +15,18 @@ const SUBSECTIONS: [&str; 5] = ["Added", "Changed", "Deprecated", "Removed", "Se
 
 /// Renders `## [1.2.0] - 2026-11-22` and a list for each kind of change. `Unreleased` has no date.
 #[must_use]
-pub fn changelog(diff: &Diff, version: &str, day: Option<&str>) -> String {
+pub fn changelog(diff: &WorkspaceDiff, version: &str, day: Option<&str>) -> String {
     let mut lines_by_subsection: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for item in &diff.items {
         let item_subsection = match item.status {
-            Status::Added => Some("Added"),
-            Status::Removed => Some("Removed"),
-            Status::Changed | Status::Moved => None,
+            ItemStatus::Added => Some("Added"),
+            ItemStatus::Removed => Some("Removed"),
+            ItemStatus::Changed | ItemStatus::Moved => None,
         };
 
         // Consumers need not know that a version bump is missing. Findings against earlier versions are in the sections of those versions.
         let is_listed =
-            |finding: &&Finding| finding.change.rule.id != X006.id && finding.against.is_none();
+            |finding: &&DiffFinding| finding.change.rule.id != X006.id && finding.against.is_none();
         for finding in item.findings.iter().filter(is_listed) {
             let subsection = item_subsection
                 .filter(|_| finding.change.part.is_empty())
@@ -104,10 +104,10 @@ pub fn insert_section(changelog: &str, section: &str) -> String {
     out
 }
 
-fn subsection(finding: &Finding) -> &'static str {
+fn subsection(finding: &DiffFinding) -> &'static str {
     let rule = finding.change.rule;
     match rule.name {
-        _ if rule.group == Group::Governance => "Security",
+        _ if rule.group == RuleGroup::Governance => "Security",
         name if name.split('-').any(|word| word == "deprecated") => "Deprecated",
         name if name.ends_with("-added") => "Added",
         name if name.ends_with("-removed") => "Removed",
@@ -115,9 +115,9 @@ fn subsection(finding: &Finding) -> &'static str {
     }
 }
 
-fn line(finding: &Finding) -> String {
+fn line(finding: &DiffFinding) -> String {
     let change = &finding.change;
-    let breaking = if finding.bump == Bump::Major {
+    let breaking = if finding.bump == VersionBump::Major {
         "**Breaking:** "
     } else {
         ""

@@ -2,10 +2,10 @@
 //!
 //! See the [workflow command reference](https://docs.github.com/en/actions/reference/workflow-commands-for-github-actions).
 
-use super::{Location, Locator, affected_workspaces, describe_evidence};
-use crate::finding::{Decision, Finding};
-use crate::report::{Diff, ItemDiff, LiveDrift};
-use runi_model::compatibility::Rule;
+use super::{FindingLocation, SpanLocator, affected_workspaces, describe_evidence};
+use crate::finding::{DiffFinding, FindingDecision};
+use crate::report::{ItemDiff, LiveDrift, WorkspaceDiff};
+use runi_model::compatibility::CompatibilityRule;
 use runi_model::diagnostic::render::{
     self, escape_github_property, escape_github_text, repository_path,
 };
@@ -14,21 +14,21 @@ use std::fmt::Write as _;
 /// Renders one annotation for each finding, each source with drift, and each problem. `prefix` is added to every path: the workspace's
 /// directory in its repository with a trailing `/`, or nothing.
 #[must_use]
-pub fn github(diff: &Diff, prefix: &str) -> String {
+pub fn github(diff: &WorkspaceDiff, prefix: &str) -> String {
     let file = |path: &str| {
         format!(
             "file={}",
             escape_github_property(&repository_path(prefix, path))
         )
     };
-    let title = |rule: &Rule| {
+    let title = |rule: &CompatibilityRule| {
         format!(
             "title={}",
             escape_github_property(&format!("{} {}", rule.id, rule.name))
         )
     };
 
-    let locator = Locator::new(diff);
+    let locator = SpanLocator::new(diff);
     let mut out = String::new();
     for (item, finding) in diff
         .items
@@ -39,11 +39,11 @@ pub fn github(diff: &Diff, prefix: &str) -> String {
             continue;
         };
         let properties = match locator.locate(finding) {
-            Some(Location::After(span)) => {
+            Some(FindingLocation::After(span)) => {
                 format!("{},line={},", file(&span.path), span.start.line)
             }
             // GitHub shows the new file, where the old line number means nothing.
-            Some(Location::Before(span)) => format!("{},", file(&span.path)),
+            Some(FindingLocation::Before(span)) => format!("{},", file(&span.path)),
             None => {
                 item_path(item).map_or_else(String::new, |path| format!("{},line=1,", file(path)))
             }
@@ -85,12 +85,12 @@ pub fn github(diff: &Diff, prefix: &str) -> String {
 }
 
 /// `None` for allowed changes.
-fn command(decision: &Decision) -> Option<&'static str> {
+fn command(decision: &FindingDecision) -> Option<&'static str> {
     match decision {
-        Decision::Denied => Some("error"),
-        Decision::Warned => Some("warning"),
-        Decision::Accepted { .. } => Some("notice"),
-        Decision::Allowed => None,
+        FindingDecision::Denied => Some("error"),
+        FindingDecision::Warned => Some("warning"),
+        FindingDecision::Accepted { .. } => Some("notice"),
+        FindingDecision::Allowed => None,
     }
 }
 
@@ -98,7 +98,7 @@ fn item_path(item: &ItemDiff) -> Option<&str> {
     item.path_after.as_deref().or(item.path_before.as_deref())
 }
 
-fn message(finding: &Finding) -> String {
+fn message(finding: &DiffFinding) -> String {
     let change = &finding.change;
     let mut lines = vec![format!(
         "{} (consumers: {}, producers: {})",
@@ -106,7 +106,7 @@ fn message(finding: &Finding) -> String {
     )];
     lines.extend(describe_evidence(finding));
     lines.extend(affected_workspaces(finding));
-    if let Decision::Accepted { by, because, until } = &finding.decision {
+    if let FindingDecision::Accepted { by, because, until } = &finding.decision {
         lines.push(format!("accepted by {by} until {until}: {because}"));
     }
     if !finding.help.is_empty() {

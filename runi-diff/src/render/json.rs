@@ -1,8 +1,8 @@
 //! Renders the diff as one JSON object. Its schema is `docs/schemas/diff-v1.json`.
 
-use super::{DecisionCounts, LineSpan, Location, Locator, headline};
-use crate::finding::{Decision, Finding};
-use crate::report::{Diff, ItemDiff, LiveDrift};
+use super::{DecisionCounts, FindingLocation, LineSpan, SpanLocator, headline};
+use crate::finding::{DiffFinding, FindingDecision};
+use crate::report::{ItemDiff, LiveDrift, WorkspaceDiff};
 use runi_model::diagnostic::render;
 use serde_json::{Value, json};
 
@@ -11,14 +11,14 @@ const SCHEMA_ID: &str = "urn:runi:schema:diff:v1";
 
 /// Renders indented JSON with a trailing line break.
 #[must_use]
-pub fn json(diff: &Diff) -> String {
+pub fn json(diff: &WorkspaceDiff) -> String {
     let mut out = serde_json::to_string_pretty(&diff_value(diff)).unwrap_or_default();
     out.push('\n');
     out
 }
 
-fn diff_value(diff: &Diff) -> Value {
-    let locator = Locator::new(diff);
+fn diff_value(diff: &WorkspaceDiff) -> Value {
+    let locator = SpanLocator::new(diff);
     let DecisionCounts {
         denied,
         warned,
@@ -50,7 +50,7 @@ fn diff_value(diff: &Diff) -> Value {
     })
 }
 
-fn item_value(item: &ItemDiff, locator: &Locator<'_>) -> Value {
+fn item_value(item: &ItemDiff, locator: &SpanLocator<'_>) -> Value {
     json!({
         "kind": item.item.kind,
         "name": item.item.name,
@@ -63,15 +63,15 @@ fn item_value(item: &ItemDiff, locator: &Locator<'_>) -> Value {
     })
 }
 
-fn finding_value(finding: &Finding, locator: &Locator<'_>) -> Value {
+fn finding_value(finding: &DiffFinding, locator: &SpanLocator<'_>) -> Value {
     let change = &finding.change;
     let location = locator.locate(finding);
-    let span = location.as_ref().map(Location::span);
+    let span = location.as_ref().map(FindingLocation::span);
     let accepted = match &finding.decision {
-        Decision::Accepted { by, because, until } => {
+        FindingDecision::Accepted { by, because, until } => {
             Some(json!({ "by": by, "because": because, "until": until }))
         }
-        Decision::Denied | Decision::Warned | Decision::Allowed => None,
+        FindingDecision::Denied | FindingDecision::Warned | FindingDecision::Allowed => None,
     };
     let is_accepted = accepted.is_some();
 

@@ -4,11 +4,11 @@
 //! come from untrusted files. So everything is escaped, and nobody is mentioned by accident.
 
 use super::{
-    DecisionCounts, DiffHeadline, Location, Locator, by_severity, describe_evidence, headline,
-    plural, sample_position, subject, version_change,
+    DecisionCounts, DiffHeadline, FindingLocation, SpanLocator, by_severity, describe_evidence,
+    headline, plural, sample_position, subject, version_change,
 };
-use crate::finding::{Decision, Finding, Hit};
-use crate::report::{Diff, ItemDiff, LiveDrift, SideInfo, Status};
+use crate::finding::{DiffFinding, FindingDecision, ImpactHit};
+use crate::report::{ItemDiff, ItemStatus, LiveDrift, SideInfo, WorkspaceDiff};
 use runi_model::compatibility::rules::X006;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostic::render::{repository_path, uri};
@@ -27,7 +27,7 @@ const MAX_MORE_VERSIONS: usize = 200;
 
 /// Options for [`markdown`].
 #[derive(Debug, Clone, Default)]
-pub struct Markdown {
+pub struct MarkdownOptions {
     /// The workspace's name, part of the anchor.
     pub workspace: String,
     /// The workspace's directory in the repository with a trailing `/`, for links. Empty at the root.
@@ -36,12 +36,12 @@ pub struct Markdown {
     /// links.
     pub blob_url: Option<String>,
     /// Other failures of the new version, such as failed tests. They come before the verdict.
-    pub failures: Vec<Failure>,
+    pub failures: Vec<FailedCheck>,
 }
 
 /// A failed check or test run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct FailedCheck {
     /// Part of the comment's headline: `check failed: 3 errors`.
     pub headline: String,
     /// Markdown about the first errors. It is escaped already.
@@ -50,7 +50,7 @@ pub struct Failure {
     pub items: Vec<(String, String)>,
 }
 
-impl Markdown {
+impl MarkdownOptions {
     /// The first line of the comment. It identifies the workspace within its repository and never changes.
     #[must_use]
     pub fn anchor(&self) -> String {
@@ -73,11 +73,11 @@ impl Markdown {
 }
 
 #[must_use]
-pub fn markdown(diff: &Diff, options: &Markdown) -> String {
+pub fn markdown(diff: &WorkspaceDiff, options: &MarkdownOptions) -> String {
     let comment = PullRequestComment {
         diff,
         options,
-        locator: Locator::new(diff),
+        locator: SpanLocator::new(diff),
     };
 
     let mut out = comment.header();
@@ -85,8 +85,8 @@ pub fn markdown(diff: &Diff, options: &Markdown) -> String {
         comment.failures(),
         problem_list("Errors", &diff.errors),
         problem_list("Not compared", &diff.problems),
-        comment.with_help(&Decision::Denied, "Denied"),
-        comment.with_help(&Decision::Warned, "To review"),
+        comment.with_help(&FindingDecision::Denied, "Denied"),
+        comment.with_help(&FindingDecision::Warned, "To review"),
         comment.accepted(),
         comment.drift(),
         comment.impact(),
@@ -107,9 +107,9 @@ pub fn markdown(diff: &Diff, options: &Markdown) -> String {
 }
 
 struct PullRequestComment<'d> {
-    diff: &'d Diff,
-    options: &'d Markdown,
-    locator: Locator<'d>,
+    diff: &'d WorkspaceDiff,
+    options: &'d MarkdownOptions,
+    locator: SpanLocator<'d>,
 }
 
 impl PullRequestComment<'_> {
@@ -230,7 +230,7 @@ impl PullRequestComment<'_> {
     }
 
     /// The section for the findings with a decision, and what to do about them.
-    fn with_help(&self, decision: &Decision, title: &str) -> String {
+    fn with_help(&self, decision: &FindingDecision, title: &str) -> String {
         let findings = self.findings_with(decision);
         if findings.is_empty() {
             return String::new();
@@ -245,7 +245,7 @@ impl PullRequestComment<'_> {
     fn accepted(&self) -> String {
         let mut out = String::new();
         for finding in self.diff.findings() {
-            let Decision::Accepted { by, because, until } = &finding.decision else {
+            let FindingDecision::Accepted { by, because, until } = &finding.decision else {
                 continue;
             };
             if out.is_empty() {
@@ -278,9 +278,9 @@ impl PullRequestComment<'_> {
                 .map(|difference| text(difference))
                 .collect();
             let mark = match drift.decision() {
-                Decision::Denied => "❌ ",
-                Decision::Warned => "⚠️ ",
-                Decision::Accepted { .. } | Decision::Allowed => "",
+                FindingDecision::Denied => "❌ ",
+                FindingDecision::Warned => "⚠️ ",
+                FindingDecision::Accepted { .. } | FindingDecision::Allowed => "",
             };
             let position = self.link(&drift.path, drift.line as usize);
             let source = code(&format!("{}.{}", drift.scenario, drift.source));
@@ -331,7 +331,7 @@ impl PullRequestComment<'_> {
         )
     }
 
-    fn affected_location(&self, finding: &Finding, hit: &Hit) -> String {
+    fn affected_location(&self, finding: &DiffFinding, hit: &ImpactHit) -> String {
         let position = self.link(&hit.path, hit.line as usize);
         let stage = if hit.stage.is_empty() {
             String::new()
@@ -400,7 +400,7 @@ impl PullRequestComment<'_> {
 
     /// Allowed changes and moved files.
     fn allowed(&self) -> String {
-        let findings = self.findings_with(&Decision::Allowed);
+        let findings = self.findings_with(&FindingDecision::Allowed);
         let moved = |item: &ItemDiff| {
             let (before, after) = (item.path_before.as_ref()?, item.path_after.as_ref()?);
             Some(format!(
@@ -414,7 +414,7 @@ impl PullRequestComment<'_> {
             .diff
             .items
             .iter()
-            .filter(|item| item.status == Status::Moved)
+            .filter(|item| item.status == ItemStatus::Moved)
             .filter_map(moved)
             .collect();
 
@@ -450,22 +450,22 @@ impl PullRequestComment<'_> {
         )
     }
 
-    fn findings_with(&self, decision: &Decision) -> Vec<&Finding> {
+    fn findings_with(&self, decision: &FindingDecision) -> Vec<&DiffFinding> {
         by_severity(self.diff)
             .into_iter()
             .filter(|finding| finding.decision == *decision)
             .collect()
     }
 
-    fn table(&self, findings: &[&Finding]) -> String {
+    fn table(&self, findings: &[&DiffFinding]) -> String {
         let mut out = "| Rule | Where | Change | Consumers | Producers | Affects |\n|---|---|---|---|---|---|\n".to_owned();
         for finding in findings.iter().take(MAX_ROWS) {
             let change = &finding.change;
             let position = match self.locator.locate(finding) {
-                Some(Location::After(span)) => {
+                Some(FindingLocation::After(span)) => {
                     format!("<br>{}", self.link(&span.path, span.start.line))
                 }
-                Some(Location::Before(span)) => format!(
+                Some(FindingLocation::Before(span)) => format!(
                     "<br>{} (old version)",
                     code(&format!("{}:{}", span.path, span.start.line))
                 ),
@@ -525,7 +525,7 @@ fn problem_list(title: &str, problems: &[Diagnostic]) -> String {
             out,
             "- {} {}: {}",
             code(&problem.code),
-            code(&problem.place.path),
+            code(&problem.span.path),
             text(&problem.message)
         );
     }
@@ -534,7 +534,7 @@ fn problem_list(title: &str, problems: &[Diagnostic]) -> String {
 }
 
 /// The distinct help texts.
-fn help_list(findings: &[&Finding]) -> String {
+fn help_list(findings: &[&DiffFinding]) -> String {
     let mut out = String::new();
     let mut seen = BTreeSet::new();
     for finding in findings
@@ -558,7 +558,7 @@ fn help_list(findings: &[&Finding]) -> String {
     out
 }
 
-fn contract(hit: &Hit) -> String {
+fn contract(hit: &ImpactHit) -> String {
     hit.contract
         .as_ref()
         .map_or(String::new(), |name| format!("({})", code(name)))

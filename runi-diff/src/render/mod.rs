@@ -1,4 +1,4 @@
-//! Renders a [`Diff`] as text, with one module per format. The terminal view is in the command-line crate.
+//! Renders a [`WorkspaceDiff`] as text, with one module per format. The terminal view is in the command-line crate.
 
 mod changelog;
 mod github;
@@ -9,16 +9,16 @@ mod sarif;
 pub use changelog::{UNRELEASED, changelog, insert_section};
 pub use github::github;
 pub use json::json;
-pub use markdown::{Failure, Markdown, markdown};
+pub use markdown::{FailedCheck, MarkdownOptions, markdown};
 pub use sarif::sarif;
 
 use super::change::{FileSpan, ItemChange, ItemKind};
-use super::finding::{DataEvidence, Decision, Finding};
+use super::finding::{DataEvidence, DiffFinding, FindingDecision};
 use super::judge::next_version;
-use super::report::{Diff, ItemDiff};
+use super::report::{ItemDiff, WorkspaceDiff};
 use runi_model::compatibility::rules::X006;
-use runi_model::diagnostic::render::{LineIndex, Position};
-use runi_model::probe::{Method, Sample};
+use runi_model::diagnostic::render::{LineColumn, LineIndex};
+use runi_model::probe::{ProbeMethod, ViolationSample};
 use runi_model::text::plural;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,19 +29,19 @@ use std::sync::Arc;
 pub struct LineSpan {
     /// Relative to the workspace.
     pub path: String,
-    pub start: Position,
-    pub end: Position,
+    pub start: LineColumn,
+    pub end: LineColumn,
 }
 
 /// The location of a finding.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Location {
+pub enum FindingLocation {
     /// In the old version, because the new one does not have the changed part.
     Before(LineSpan),
     After(LineSpan),
 }
 
-impl Location {
+impl FindingLocation {
     fn span(&self) -> &LineSpan {
         match self {
             Self::Before(span) | Self::After(span) => span,
@@ -51,14 +51,14 @@ impl Location {
 
 /// Converts spans to lines and columns. Each text is indexed once.
 #[derive(Debug)]
-pub struct Locator<'d> {
+pub struct SpanLocator<'d> {
     before: BTreeMap<&'d str, LineIndex<'d>>,
     after: BTreeMap<&'d str, LineIndex<'d>>,
 }
 
-impl<'d> Locator<'d> {
+impl<'d> SpanLocator<'d> {
     #[must_use]
-    pub fn new(diff: &'d Diff) -> Self {
+    pub fn new(diff: &'d WorkspaceDiff) -> Self {
         let index = |texts: &'d BTreeMap<String, Arc<str>>| -> BTreeMap<&'d str, LineIndex<'d>> {
             texts
                 .iter()
@@ -72,21 +72,21 @@ impl<'d> Locator<'d> {
     }
 
     /// The location in the old version. `None` if the finding has none there.
-    fn before(&self, finding: &Finding) -> Option<LineSpan> {
+    fn before(&self, finding: &DiffFinding) -> Option<LineSpan> {
         line_span(&self.before, finding.change.before.as_ref()?)
     }
 
     /// The location in the new version. `None` if the finding has none there.
-    fn after(&self, finding: &Finding) -> Option<LineSpan> {
+    fn after(&self, finding: &DiffFinding) -> Option<LineSpan> {
         line_span(&self.after, finding.change.after.as_ref()?)
     }
 
     /// The location in the new version, or else in the old one.
     #[must_use]
-    pub fn locate(&self, finding: &Finding) -> Option<Location> {
+    pub fn locate(&self, finding: &DiffFinding) -> Option<FindingLocation> {
         self.after(finding)
-            .map(Location::After)
-            .or_else(|| self.before(finding).map(Location::Before))
+            .map(FindingLocation::After)
+            .or_else(|| self.before(finding).map(FindingLocation::Before))
     }
 }
 
@@ -115,7 +115,7 @@ pub struct DecisionCounts {
 
 impl DecisionCounts {
     #[must_use]
-    pub fn new(diff: &Diff) -> Self {
+    pub fn new(diff: &WorkspaceDiff) -> Self {
         let mut counts = Self {
             errors: diff.errors.len(),
             uncompared: diff.uncompared().len(),
@@ -123,10 +123,10 @@ impl DecisionCounts {
         };
         for decision in diff.decisions() {
             match decision {
-                Decision::Denied => counts.denied += 1,
-                Decision::Warned => counts.warned += 1,
-                Decision::Accepted { .. } => counts.accepted += 1,
-                Decision::Allowed => counts.allowed += 1,
+                FindingDecision::Denied => counts.denied += 1,
+                FindingDecision::Warned => counts.warned += 1,
+                FindingDecision::Accepted { .. } => counts.accepted += 1,
+                FindingDecision::Allowed => counts.allowed += 1,
             }
         }
         counts
@@ -144,7 +144,7 @@ pub struct DiffHeadline {
 
 /// The headline never claims that nothing changed if some files could not be compared.
 #[must_use]
-pub fn headline(diff: &Diff) -> DiffHeadline {
+pub fn headline(diff: &WorkspaceDiff) -> DiffHeadline {
     let counts = DecisionCounts::new(diff);
     let mut parts = Vec::new();
     if counts.errors > 0 {
@@ -184,8 +184,8 @@ pub fn headline(diff: &Diff) -> DiffHeadline {
 
 /// All findings. Those with worse verdicts come first, then those that require a greater version.
 #[must_use]
-pub fn by_severity(diff: &Diff) -> Vec<&Finding> {
-    let mut findings: Vec<&Finding> = diff.findings().collect();
+pub fn by_severity(diff: &WorkspaceDiff) -> Vec<&DiffFinding> {
+    let mut findings: Vec<&DiffFinding> = diff.findings().collect();
     findings.sort_by_key(|finding| {
         Reverse((
             finding.change.consumer.max(finding.change.producer),
@@ -197,7 +197,7 @@ pub fn by_severity(diff: &Diff) -> Vec<&Finding> {
 
 /// `Contract.part`, or the item's name alone.
 #[must_use]
-pub fn subject(finding: &Finding) -> String {
+pub fn subject(finding: &DiffFinding) -> String {
     let ItemChange { item, part, .. } = &finding.change;
     match item.kind {
         _ if part.is_empty() => item.name.clone(),
@@ -232,11 +232,11 @@ pub fn version_change(item: &ItemDiff) -> Option<String> {
 /// The results for current data, one phrase for each location:
 /// `0 of 1,200 current rows newly violate this rule (out/trades.parquet, statistics)`.
 #[must_use]
-pub fn describe_evidence(finding: &Finding) -> Vec<String> {
+pub fn describe_evidence(finding: &DiffFinding) -> Vec<String> {
     let describe = |evidence: &DataEvidence| {
         let method = match evidence.method {
-            Method::Statistics => "statistics",
-            Method::Scan => "scan",
+            ProbeMethod::Statistics => "statistics",
+            ProbeMethod::Scan => "scan",
         };
         let already = match evidence.already_invalid {
             0 => String::new(),
@@ -263,7 +263,7 @@ pub fn describe_evidence(finding: &Finding) -> Vec<String> {
 
 /// The position of a sample: `data/orders.csv, row 17`. The header is not counted.
 #[must_use]
-pub fn sample_position(sample: &Sample) -> String {
+pub fn sample_position(sample: &ViolationSample) -> String {
     match sample.position.rsplit_once(':') {
         Some((file, row)) if row.bytes().all(|digit| digit.is_ascii_digit()) => {
             format!("{file}, row {row}")
@@ -273,7 +273,7 @@ pub fn sample_position(sample: &Sample) -> String {
 }
 
 /// The affected scenarios of other workspaces as one phrase: ``affects other workspaces: `Enrich trades` in `markets` ``.
-fn affected_workspaces(finding: &Finding) -> Option<String> {
+fn affected_workspaces(finding: &DiffFinding) -> Option<String> {
     const MAX_SCENARIOS: usize = 5;
     let scenarios: BTreeSet<(&str, &str)> = finding
         .impact

@@ -2,11 +2,13 @@
 //!
 //! See the [SARIF 2.1.0 specification](https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html).
 
-use super::{LineSpan, Location, Locator, affected_workspaces, describe_evidence, subject};
-use crate::finding::{Decision, Finding, Hit};
-use crate::report::{Diff, ItemDiff, LiveDrift};
+use super::{
+    FindingLocation, LineSpan, SpanLocator, affected_workspaces, describe_evidence, subject,
+};
+use crate::finding::{DiffFinding, FindingDecision, ImpactHit};
+use crate::report::{ItemDiff, LiveDrift, WorkspaceDiff};
 use runi_lang::workspace::manifest;
-use runi_model::compatibility::{Level, Rule};
+use runi_model::compatibility::{CompatibilityRule, RuleLevel};
 use runi_model::diagnostic::render::{artifact_location, sarif_log};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -17,13 +19,13 @@ type RuleIndexes<'r> = BTreeMap<&'r str, usize>;
 /// Renders one run with its rules and a result for each finding. Accepted changes are suppressed results. `prefix` is added to every path,
 /// because code scanning expects paths relative to the repository: the workspace's directory with a trailing `/`, or nothing.
 #[must_use]
-pub fn sarif(diff: &Diff, prefix: &str) -> String {
-    let locator = Locator::new(diff);
+pub fn sarif(diff: &WorkspaceDiff, prefix: &str) -> String {
+    let locator = SpanLocator::new(diff);
     let rules = diff
         .findings()
         .map(|finding| finding.change.rule)
         .chain(diff.drift.iter().map(|_| LiveDrift::RULE));
-    let rules: BTreeMap<&str, &Rule> = rules.map(|rule| (rule.id, rule)).collect();
+    let rules: BTreeMap<&str, &CompatibilityRule> = rules.map(|rule| (rule.id, rule)).collect();
     let indexes: RuleIndexes<'_> = rules
         .keys()
         .enumerate()
@@ -51,11 +53,11 @@ pub fn sarif(diff: &Diff, prefix: &str) -> String {
     )
 }
 
-fn rule_value(rule: &Rule) -> Value {
+fn rule_value(rule: &CompatibilityRule) -> Value {
     let level = match rule.level {
-        Level::Deny => "error",
-        Level::Warn => "warning",
-        Level::Allow => "note",
+        RuleLevel::Deny => "error",
+        RuleLevel::Warn => "warning",
+        RuleLevel::Allow => "note",
     };
     json!({
         "id": rule.id,
@@ -69,19 +71,19 @@ fn rule_value(rule: &Rule) -> Value {
 }
 
 /// `None` for allowed changes.
-fn level(decision: &Decision) -> Option<&'static str> {
+fn level(decision: &FindingDecision) -> Option<&'static str> {
     match decision {
-        Decision::Denied | Decision::Accepted { .. } => Some("error"),
-        Decision::Warned => Some("warning"),
-        Decision::Allowed => None,
+        FindingDecision::Denied | FindingDecision::Accepted { .. } => Some("error"),
+        FindingDecision::Warned => Some("warning"),
+        FindingDecision::Allowed => None,
     }
 }
 
 fn finding_result(
     item: &ItemDiff,
-    finding: &Finding,
+    finding: &DiffFinding,
     indexes: &RuleIndexes<'_>,
-    locator: &Locator<'_>,
+    locator: &SpanLocator<'_>,
 ) -> Option<Value> {
     let level = level(&finding.decision)?;
     let change = &finding.change;
@@ -94,11 +96,11 @@ fn finding_result(
     message.extend(Some(finding.help.clone()).filter(|help| !help.is_empty()));
 
     let location = match locator.locate(finding) {
-        Some(Location::After(span)) => {
+        Some(FindingLocation::After(span)) => {
             json!({ "artifactLocation": artifact_location(&span.path), "region": region(&span) })
         }
         // Code scanning sees only the new version of the file, so a location in the old version has no region.
-        Some(Location::Before(span)) => {
+        Some(FindingLocation::Before(span)) => {
             json!({ "artifactLocation": artifact_location(&span.path) })
         }
         // Code scanning rejects the whole log if one result has no location.
@@ -130,7 +132,7 @@ fn finding_result(
     // Contains no line number, so that unrelated edits do not create a new alert.
     result["partialFingerprints"] =
         json!({ "runiDiff/v1": format!("{}:{}", change.rule.id, subject(finding)) });
-    if let Decision::Accepted { by, because, until } = &finding.decision {
+    if let FindingDecision::Accepted { by, because, until } = &finding.decision {
         let justification = format!("accepted by {by} until {until}: {because}");
         result["suppressions"] =
             json!([{ "kind": "inSource", "status": "accepted", "justification": justification }]);
@@ -140,7 +142,7 @@ fn finding_result(
 }
 
 /// An affected location.
-fn related_location(id: usize, hit: &Hit) -> Value {
+fn related_location(id: usize, hit: &ImpactHit) -> Value {
     let package = hit
         .package
         .as_ref()

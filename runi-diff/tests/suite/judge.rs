@@ -3,11 +3,11 @@
 use crate::support::engine;
 use runi_diff::contract::{LocatedContract, added, compare, removed};
 use runi_diff::judge::{CompatibilityJudge, CompatibilityJudgement, EarlierVersion, ItemChanges};
-use runi_diff::{ChangedItem, Decision, Finding, ItemKind};
+use runi_diff::{ChangedItem, DiffFinding, FindingDecision, ItemKind};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, parse};
 use runi_lang::workspace::manifest;
-use runi_model::compatibility::{Bump, CompatibilitySettings};
+use runi_model::compatibility::{CompatibilitySettings, VersionBump};
 use runi_model::contract::Contract;
 use runi_model::scalar::Date;
 
@@ -84,7 +84,7 @@ fn decisions(old: &str, new: &str, judge: &TestJudge) -> Vec<String> {
     )
 }
 
-fn to_text(findings: &[Finding]) -> Vec<String> {
+fn to_text(findings: &[DiffFinding]) -> Vec<String> {
     findings
         .iter()
         .map(|finding| format!("{} {}", finding.change.rule.id, finding.decision.as_str()))
@@ -443,7 +443,7 @@ fn the_version_must_match_the_changes() {
             expected,
             "{was} {is} {body}"
         );
-        assert!(too_low.is_none_or(|finding| finding.decision == Decision::Warned));
+        assert!(too_low.is_none_or(|finding| finding.decision == FindingDecision::Warned));
     }
     assert_eq!(
         decisions(&at("1.2.3", ""), &at("1.1.0", ""), &TestJudge::default()),
@@ -453,7 +453,7 @@ fn the_version_must_match_the_changes() {
         Some(&contract(&at("1.0.0", ""))),
         Some(&contract(&at("1.0.0", "  b  string @required"))),
     );
-    assert_eq!(judged.bump, Bump::Major);
+    assert_eq!(judged.bump, VersionBump::Major);
 }
 
 #[test]

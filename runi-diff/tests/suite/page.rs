@@ -6,7 +6,7 @@ use runi_diff::contract::{LocatedContract, added, compare_located, removed};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, parse};
 use runi_model::compatibility::rules::FAMILIES;
-use runi_model::compatibility::{Rule, Scope, Verdict, rules};
+use runi_model::compatibility::{CompatibilityRule, CompatibilityVerdict, RuleScope, rules};
 use runi_model::contract::Contract;
 use similar::{DiffOp, TextDiff};
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ fn each_rule_has_an_explanation() {
 }
 
 /// The example files of a rule, before and after the change.
-fn examples(rule: &Rule) -> [String; 2] {
+fn examples(rule: &CompatibilityRule) -> [String; 2] {
     let dir = repository_path("fixtures/rules").join(rule.id);
     let extension = if dir.join("before.contract").exists() {
         "contract"
@@ -63,7 +63,7 @@ fn render_page() -> String {
             family.letter, family.title
         );
         for rule in family.rules {
-            let policy = if rule.scope == Scope::Policy {
+            let policy = if rule.scope == RuleScope::Policy {
                 " (policy)"
             } else {
                 ""
@@ -107,7 +107,7 @@ fn render_page() -> String {
     page
 }
 
-fn section(rule: &Rule) -> String {
+fn section(rule: &CompatibilityRule) -> String {
     let anchor = rule.id.to_lowercase();
     let mut out = format!(
         "\n<a id=\"{anchor}\"></a>\n\n### {} `{}`\n\n",
@@ -119,7 +119,7 @@ fn section(rule: &Rule) -> String {
         summary.replace_range(..1, &upper);
     }
     let _ = writeln!(out, "{summary}.\n");
-    let policy = if rule.scope == Scope::Policy {
+    let policy = if rule.scope == RuleScope::Policy {
         ", under every compatibility mode"
     } else {
         ""
@@ -344,7 +344,10 @@ fn is_breaking(result: &str) -> Option<bool> {
 }
 
 /// Runi's verdicts for a change in `peers.tsv`, for consumers and producers.
-fn verdicts(rule: &Rule, change: &str) -> (Verdict, Verdict) {
+fn verdicts(
+    rule: &CompatibilityRule,
+    change: &str,
+) -> (CompatibilityVerdict, CompatibilityVerdict) {
     let [before, after] = match OTHER_EXAMPLES
         .iter()
         .find(|(id, name, ..)| *id == rule.id && *name == change)
@@ -407,7 +410,8 @@ fn other_tools() -> String {
         };
         let rule = rules::find(id).unwrap();
         let (consumer, producer) = verdicts(rule, change);
-        let review = consumer == Verdict::Review || producer == Verdict::Review;
+        let review =
+            consumer == CompatibilityVerdict::Review || producer == CompatibilityVerdict::Review;
         let mut differs = false;
         let mut two = |a: &str, b: &str| {
             if a == "-" {

@@ -7,7 +7,7 @@ use runi_diff::contract::{self, LocatedContract, compare_located};
 use runi_diff::{FileSpan, ItemChange};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, parse, write};
-use runi_model::compatibility::{Verdict, rules};
+use runi_model::compatibility::{CompatibilityVerdict, rules};
 use runi_model::contract::{Contract, Field};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
@@ -104,7 +104,7 @@ proptest! {
     fn verdicts_are_those_of_the_rule_or_one_of_its_cases(a in contract().boxed(), b in contract().boxed()) {
         for change in compare(&a, &b).into_iter().chain(compare(&a, &with_fields_of(&a, &b))) {
             let verdicts = (change.consumer, change.producer);
-            let known = |case: &runi_model::compatibility::Case| (case.consumer, case.producer) == verdicts;
+            let known = |case: &runi_model::compatibility::RuleCase| (case.consumer, case.producer) == verdicts;
             let rule = change.rule;
             prop_assert!((rule.consumer, rule.producer) == verdicts || rule.cases.iter().any(known), "{}: {}", rule.id, change.message);
             prop_assert!(!change.message.is_empty() && !change.message.ends_with('.'), "{}", change.message);
@@ -297,11 +297,17 @@ fn a_shifted_range_is_both_tighter_and_looser() {
     let change = |id: &str| changes.iter().find(|change| change.rule.id == id).unwrap();
     assert_eq!(
         (change("C001").consumer, change("C001").producer),
-        (Verdict::Compatible, Verdict::Breaking)
+        (
+            CompatibilityVerdict::Compatible,
+            CompatibilityVerdict::Breaking
+        )
     );
     assert_eq!(
         (change("C002").consumer, change("C002").producer),
-        (Verdict::Breaking, Verdict::Compatible)
+        (
+            CompatibilityVerdict::Breaking,
+            CompatibilityVerdict::Compatible
+        )
     );
     assert!(change("C001").question.is_some() && change("C002").question.is_none());
     assert_eq!(

@@ -1,13 +1,13 @@
 //! DuckDB.
 
-use super::{Dialect, ROW, csv_character, local_files, standard_type};
+use super::{ROW, ScriptDialect, csv_character, local_files, standard_type};
 use crate::EmitResult;
 use crate::quote::{self, text, texts};
-use runi_model::ir::{Compression, Format, Location};
+use runi_model::ir::{Compression, DataLocation, StorageFormat};
 use runi_model::types::DataType;
 
 #[derive(Debug, Clone, Copy)]
-pub struct DuckDb;
+pub struct DuckDbDialect;
 
 /// The files at a path, after the statements that find those of a glob.
 fn files(path: &str, columns: &[&str]) -> (Option<String>, String) {
@@ -43,13 +43,13 @@ fn files(path: &str, columns: &[&str]) -> (Option<String>, String) {
     (
         Some(format!(
             "{listing}\n{}",
-            DuckDb.require(&is_plain, &message)
+            DuckDbDialect.require(&is_plain, &message)
         )),
         "getvariable('runi_files')".to_owned(),
     )
 }
 
-impl Dialect for DuckDb {
+impl ScriptDialect for DuckDbDialect {
     fn name(&self) -> &'static str {
         "DuckDB 2.0 or later"
     }
@@ -84,7 +84,7 @@ impl Dialect for DuckDb {
         (None, format!("encode(getenv({}))", text(name)))
     }
 
-    fn load(&self, location: &Location, columns: &[&str]) -> Option<(Option<String>, String)> {
+    fn load(&self, location: &DataLocation, columns: &[&str]) -> Option<(Option<String>, String)> {
         let (listing, path) = files(&local_files(location)?, columns);
         // DuckDB would take columns from the names of directories, and expect the columns of the first file in all.
         let path = format!("{path}, hive_partitioning = false");
@@ -102,8 +102,10 @@ impl Dialect for DuckDb {
         };
 
         let rows = match &location.format {
-            Format::FixedWidth(_) | Format::Spreadsheet(_) | Format::Plugin(_) => return None,
-            Format::Csv(csv) => {
+            StorageFormat::FixedWidth(_)
+            | StorageFormat::Spreadsheet(_)
+            | StorageFormat::Plugin(_) => return None,
+            StorageFormat::Csv(csv) => {
                 let (delimiter, quote) = (csv_character(csv.delimiter)?, csv_character(csv.quote)?);
                 let names = if csv.header {
                     by_name.to_owned()
@@ -118,19 +120,19 @@ impl Dialect for DuckDb {
                     compression(csv.compression),
                 )
             }
-            Format::Json {
+            StorageFormat::Json {
                 compression: chosen,
             } => format!(
                 "read_csv({path}, columns = {{'line': 'text'}}, auto_detect = false, header = false,\n  \
                  delim = chr(1), quote = '', escape = '', strict_mode = false, compression = {})\nwhere trim(line, ' ' || chr(9)) <> ''",
                 compression(*chosen),
             ),
-            Format::Parquet { .. } => format!("read_parquet({path}{by_name})"),
-            Format::Arrow
-            | Format::Delta
-            | Format::Postgres { .. }
-            | Format::Database { .. }
-            | Format::Kafka(_) => return None,
+            StorageFormat::Parquet { .. } => format!("read_parquet({path}{by_name})"),
+            StorageFormat::Arrow
+            | StorageFormat::Delta
+            | StorageFormat::Postgres { .. }
+            | StorageFormat::Database { .. }
+            | StorageFormat::Kafka(_) => return None,
         };
 
         Some((

@@ -5,11 +5,11 @@
 mod duckdb;
 mod postgres;
 
-pub use duckdb::DuckDb;
-pub use postgres::Postgres;
+pub use duckdb::DuckDbDialect;
+pub use postgres::PostgresDialect;
 
 use crate::{EmitResult, Unsupported};
-use runi_model::ir::Location;
+use runi_model::ir::DataLocation;
 use runi_model::types::{DataType, TimeUnit};
 
 /// The schema of the helpers.
@@ -18,7 +18,7 @@ pub(crate) const HELPERS: &str = "runi_sql";
 pub(crate) const ROW: &str = "runi:row";
 
 /// A database for which a script can be written.
-pub trait Dialect {
+pub trait ScriptDialect {
     fn name(&self) -> &'static str;
     /// The command that runs a script.
     fn command(&self) -> &'static str;
@@ -34,7 +34,7 @@ pub trait Dialect {
     fn variable(&self, name: &str) -> (Option<String>, String);
     /// A query for the records of files with their numbers, after the statements that it needs; `None` if the database cannot read them.
     /// It has text cells for CSV, and the column `line` for JSON lines. `columns` are the plain names of the source.
-    fn load(&self, location: &Location, columns: &[&str]) -> Option<(Option<String>, String)>;
+    fn load(&self, location: &DataLocation, columns: &[&str]) -> Option<(Option<String>, String)>;
 
     /// # Errors
     /// When the database has no type with the same values.
@@ -114,7 +114,7 @@ pub(crate) fn second_digits(unit: TimeUnit) -> u8 {
 
 /// The path of a local file or a glob, in a form that no client reads as an address, a pipe or a home directory. `None` for directories,
 /// whose files may have columns in their paths.
-fn local_files(location: &Location) -> Option<String> {
+fn local_files(location: &DataLocation) -> Option<String> {
     let path = &location.path;
     // `\copy` does not take an expression as a path, and would send a part of it to the server as SQL.
     let is_plain = location.scheme().is_none()

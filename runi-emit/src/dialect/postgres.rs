@@ -1,9 +1,9 @@
 //! PostgreSQL with its client `psql`. Structs and lists are `jsonb`.
 
-use super::{Dialect, ROW, csv_character, local_files, standard_type};
+use super::{ROW, ScriptDialect, csv_character, local_files, standard_type};
 use crate::EmitResult;
 use crate::quote::{self, text};
-use runi_model::ir::{Compression, Format, Location};
+use runi_model::ir::{Compression, DataLocation, StorageFormat};
 use runi_model::sql::literal;
 use runi_model::types::DataType;
 
@@ -11,7 +11,7 @@ use runi_model::types::DataType;
 const LINES: &str = r"format csv, delimiter E'\x01', quote E'\x02'";
 
 #[derive(Debug, Clone, Copy)]
-pub struct Postgres;
+pub struct PostgresDialect;
 
 fn part(json: &str, key: &str, type_name: &str, nested: bool) -> String {
     if nested {
@@ -21,7 +21,7 @@ fn part(json: &str, key: &str, type_name: &str, nested: bool) -> String {
     }
 }
 
-impl Dialect for Postgres {
+impl ScriptDialect for PostgresDialect {
     fn name(&self) -> &'static str {
         "PostgreSQL 15 or later"
     }
@@ -55,13 +55,13 @@ impl Dialect for Postgres {
         )
     }
 
-    fn load(&self, location: &Location, columns: &[&str]) -> Option<(Option<String>, String)> {
+    fn load(&self, location: &DataLocation, columns: &[&str]) -> Option<(Option<String>, String)> {
         let path = text(&local_files(location).filter(|path| !path.contains(['*', '?', '[']))?);
         let is_plain =
             |compression: Compression| compression.resolve(&location.path) == Compression::None;
 
         let fill = match &location.format {
-            Format::Csv(csv) if is_plain(csv.compression) => {
+            StorageFormat::Csv(csv) if is_plain(csv.compression) => {
                 let [null] = csv.nulls.as_slice() else {
                     return None;
                 };
@@ -88,7 +88,7 @@ impl Dialect for Postgres {
                 );
                 format!("{create}\n\\copy \"runi:cells\" from {path} with ({options})")
             }
-            Format::Json { compression } if is_plain(*compression) => format!(
+            StorageFormat::Json { compression } if is_plain(*compression) => format!(
                 "create temporary table \"runi:cells\" (line text);\n\\copy \"runi:cells\" from {path} with ({LINES}) \
                  where btrim(line, E' \\t') <> ''"
             ),

@@ -1,7 +1,7 @@
 //! Converts cells of text and JSON to values. The databases would round and guess, so a pattern decides first what is a value.
 
 use crate::EmitResult;
-use crate::dialect::{Dialect, second_digits};
+use crate::dialect::{ScriptDialect, second_digits};
 use crate::translate::{is_nested, matches};
 use runi_model::types::DataType;
 
@@ -52,7 +52,11 @@ pub(super) fn shown(value: &str, ty: &DataType, as_text: bool) -> String {
 }
 
 /// Null if the text is not a value of the type.
-pub(super) fn from_text(dialect: &dyn Dialect, text: &str, ty: &DataType) -> EmitResult<String> {
+pub(super) fn from_text(
+    dialect: &dyn ScriptDialect,
+    text: &str,
+    ty: &DataType,
+) -> EmitResult<String> {
     let name = dialect.type_name(ty)?;
     let is = |pattern: &str| matches(dialect, text, &format!("^(?:{pattern})$"));
     let when =
@@ -115,7 +119,11 @@ pub(super) fn from_text(dialect: &dyn Dialect, text: &str, ty: &DataType) -> Emi
 }
 
 /// Null if the JSON value, or a part of it, is not a value of the type.
-pub(super) fn from_json(dialect: &dyn Dialect, json: &str, ty: &DataType) -> EmitResult<String> {
+pub(super) fn from_json(
+    dialect: &dyn ScriptDialect,
+    json: &str,
+    ty: &DataType,
+) -> EmitResult<String> {
     let (value, is_invalid) = json_part(dialect, json, ty, 1)?;
     Ok(if is_nested(ty) {
         format!("case when not {is_invalid} then {value} end")
@@ -126,7 +134,7 @@ pub(super) fn from_json(dialect: &dyn Dialect, json: &str, ty: &DataType) -> Emi
 
 /// The value, and whether it is invalid.
 fn json_part(
-    dialect: &dyn Dialect,
+    dialect: &dyn ScriptDialect,
     json: &str,
     ty: &DataType,
     depth: usize,

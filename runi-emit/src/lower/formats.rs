@@ -1,7 +1,7 @@
 //! The formats of `@format`, as in `runi-engine/src/rules/format.rs`.
 
 use super::cells::from_text;
-use crate::dialect::Dialect;
+use crate::dialect::ScriptDialect;
 use crate::quote::texts;
 use crate::translate::matches;
 use crate::{EmitResult, Unsupported};
@@ -14,7 +14,11 @@ const BYTE: &str = "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])";
 const NUMBER: &str = "(0|[1-9][0-9]*)";
 
 /// Whether a text that is not null has the format.
-pub(super) fn has_format(dialect: &dyn Dialect, text: &str, format: &str) -> EmitResult<String> {
+pub(super) fn has_format(
+    dialect: &dyn ScriptDialect,
+    text: &str,
+    format: &str,
+) -> EmitResult<String> {
     let is = |pattern: &str| matches(dialect, text, &format!("^(?:{pattern})$"));
     let both = |pattern: &str, check: String| {
         Ok(format!(

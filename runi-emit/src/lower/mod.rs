@@ -12,7 +12,7 @@ mod sources;
 mod steps;
 mod verdicts;
 
-use crate::dialect::{Dialect, ROW, second_digits};
+use crate::dialect::{ROW, ScriptDialect, second_digits};
 use crate::gaps::GapCollector;
 use crate::quote::{self, indented, item, name};
 use crate::translate::{TranslationScope, TranslationState};
@@ -20,7 +20,7 @@ use crate::{EmitGap, EmitResult, Unsupported};
 use runi_model::contract::OnFail;
 use runi_model::ir::{NodeId, Pipeline, WriteMode};
 use runi_model::schema::Schema;
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
 use runi_sql::resolved::resolve_expr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,7 +170,7 @@ struct PipelineLowering<'a> {
     pipeline: &'a Pipeline,
     /// All selected pipelines.
     selected: &'a [Pipeline],
-    dialect: &'a dyn Dialect,
+    dialect: &'a dyn ScriptDialect,
     out: LoweredScenario,
     gaps: GapCollector<'a>,
     nodes: BTreeMap<NodeId, ScriptRelation>,
@@ -183,7 +183,7 @@ struct PipelineLowering<'a> {
 pub(crate) fn lower(
     pipeline: &Pipeline,
     selected: &[Pipeline],
-    dialect: &dyn Dialect,
+    dialect: &dyn ScriptDialect,
 ) -> Result<(LoweredScenario, Vec<EmitGap>), EmitGap> {
     let out = LoweredScenario {
         title: crate::title(pipeline),
@@ -324,7 +324,7 @@ impl PipelineLowering<'_> {
         &mut self,
         sql: &str,
         schema: &Schema,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
         wanted: Option<&DataType>,
     ) -> EmitResult<TranslatedExpr> {
         let scalar = resolve_expr(sql, schema, bindings)?;

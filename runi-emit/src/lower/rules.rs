@@ -6,9 +6,9 @@ use crate::dialect::ROW;
 use crate::quote::{self, name, names};
 use crate::translate::{is_float, is_nested, literal, matches};
 use crate::{EmitResult, Unsupported, range_limit};
-use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
-use runi_model::ir::{Node, SourceNode};
-use runi_model::sql::Bindings;
+use runi_model::contract::{Contract, DuplicatePolicy, Field, OnFail, UniqueKey, ValueRange};
+use runi_model::ir::{PipelineNode, SourceNode};
+use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
 
 /// The rules of a stage while they are collected.
@@ -18,7 +18,7 @@ pub(super) struct StageChecks<'c> {
     /// The items of a `select` for the rules that need no other rows of the stage.
     items: Vec<String>,
     /// The keys, with their positions in `rules`.
-    keys: Vec<(usize, &'c Key)>,
+    keys: Vec<(usize, &'c UniqueKey)>,
     /// The positions of the rules that do not count when a key chooses among valid rows.
     late: Vec<usize>,
     /// True for rows without values, to which no further rule applies.
@@ -45,7 +45,7 @@ impl<'c> StageChecks<'c> {
         self.unless = Some(format!("({is_broken})"));
     }
 
-    fn add_key(&mut self, key: &'c Key, contract: &Contract) {
+    fn add_key(&mut self, key: &'c UniqueKey, contract: &Contract) {
         let rule = format!(
             "{}:{}",
             if key.primary { "key" } else { "unique" },
@@ -97,7 +97,7 @@ impl<'c> StageChecks<'c> {
                 .map(|column| format!("{} is not null and ", name(column)))
                 .collect();
             let (columns, row) = (names(key.columns.iter().map(String::as_str)), name(ROW));
-            let direction = if key.duplicates == Duplicates::KeepLast {
+            let direction = if key.duplicates == DuplicatePolicy::KeepLast {
                 " desc"
             } else {
                 ""
@@ -108,8 +108,8 @@ impl<'c> StageChecks<'c> {
                 .map(|order| format!("{}{direction} nulls last, ", name(order)))
                 .unwrap_or_default();
             items.push(match key.duplicates {
-                Duplicates::RejectAll => format!("{present}count(*) over (partition by {columns}) > 1 as {}", rule.column),
-                Duplicates::KeepFirst | Duplicates::KeepLast => format!(
+                DuplicatePolicy::RejectAll => format!("{present}count(*) over (partition by {columns}) > 1 as {}", rule.column),
+                DuplicatePolicy::KeepFirst | DuplicatePolicy::KeepLast => format!(
                     "{present}count(*) filter (where not {is_invalid}) over (partition by {columns}) > 1\n  \
                      and row_number() over (partition by {columns} order by {is_invalid}, {order}{row}{direction}) > 1 as {}",
                     rule.column
@@ -124,7 +124,7 @@ impl<'c> StageChecks<'c> {
 
 impl<'a> PipelineLowering<'a> {
     /// The source against which references to a contract are checked.
-    pub(super) fn source_with(&self, contract: &str) -> Option<&'a Node> {
+    pub(super) fn source_with(&self, contract: &str) -> Option<&'a PipelineNode> {
         let has_it = |source: &SourceNode| {
             source
                 .contract
@@ -192,7 +192,7 @@ impl<'a> PipelineLowering<'a> {
             let value = self.value(
                 &rule.sql,
                 &rows.schema,
-                &Bindings::new(),
+                &SqlBindings::new(),
                 Some(&DataType::Boolean),
             )?;
             let is_false = format!("not {}", value.sql);

@@ -9,7 +9,9 @@ use crate::quote::{self, item, name};
 use crate::translate::{TranslationScope, TranslationState, cast, is_float};
 use crate::{EmitResult, Unsupported, conditions, nullable_schema};
 use runi_model::contract::{Mask, OnFail};
-use runi_model::ir::{Format, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode};
+use runi_model::ir::{
+    NodeKind, PipelineNode, RowRoute, SinkColumn, SinkNode, StorageFormat, WriteMode,
+};
 use runi_model::schema::Schema;
 use runi_sql::resolved::resolve_expr;
 
@@ -26,7 +28,7 @@ const QUARANTINE: [(&str, &str); 6] = [
 pub(super) const QUARANTINED: &str = "runi:quarantine";
 
 impl<'a> PipelineLowering<'a> {
-    pub(super) fn sinks(&mut self, node: &'a Node) -> EmitResult<Vec<OutputTable>> {
+    pub(super) fn sinks(&mut self, node: &'a PipelineNode) -> EmitResult<Vec<OutputTable>> {
         let pipeline = self.pipeline;
         let mut rows = self.node(node.id)?;
         let checks: Vec<_> = pipeline
@@ -50,11 +52,11 @@ impl<'a> PipelineLowering<'a> {
             pipeline
                 .sinks
                 .iter()
-                .filter(|sink| sink.input == node.id && sink.route != Route::Invalid)
+                .filter(|sink| sink.input == node.id && sink.route != RowRoute::Invalid)
         };
         let mut arms = String::new();
         for (index, sink) in sinks().enumerate() {
-            if let Route::When(sql) = &sink.route {
+            if let RowRoute::When(sql) = &sink.route {
                 self.gaps.at(&sink.origin);
                 arms += &format!("when {} then {index} ", self.condition(sql, &rows.schema)?);
             }
@@ -64,8 +66,10 @@ impl<'a> PipelineLowering<'a> {
         for (index, sink) in sinks().enumerate() {
             self.gaps.at(&sink.origin);
             let filter = match sink.route {
-                Route::When(_) => format!("\nwhere case {arms}end = {index}"),
-                Route::Otherwise if !arms.is_empty() => format!("\nwhere case {arms}end is null"),
+                RowRoute::When(_) => format!("\nwhere case {arms}end = {index}"),
+                RowRoute::Otherwise if !arms.is_empty() => {
+                    format!("\nwhere case {arms}end is null")
+                }
                 _ => String::new(),
             };
             outputs.push(self.sink(sink, node, &rows, &filter)?);
@@ -89,7 +93,7 @@ impl<'a> PipelineLowering<'a> {
     fn sink(
         &mut self,
         sink: &'a SinkNode,
-        node: &Node,
+        node: &PipelineNode,
         input: &ScriptRelation,
         filter: &str,
     ) -> EmitResult<OutputTable> {
@@ -271,7 +275,7 @@ impl<'a> PipelineLowering<'a> {
         for sink in pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.route == Route::Invalid)
+            .filter(|sink| sink.route == RowRoute::Invalid)
         {
             self.gaps.at(&sink.origin);
             self.settings(sink)?;
@@ -312,7 +316,7 @@ impl<'a> PipelineLowering<'a> {
 fn finite_checks(sink: &SinkNode) -> StageChecks<'_> {
     let mut finite = StageChecks::default();
     for column in sink.columns.iter().filter(|column| is_float(&column.ty)) {
-        if matches!(sink.location.format, Format::Json { .. })
+        if matches!(sink.location.format, StorageFormat::Json { .. })
             && !column.mask.as_ref().is_some_and(Mask::hides_infinity)
         {
             let is_broken = format!("{} in ('nan', 'inf', '-inf')", name(&column.name));

@@ -11,8 +11,8 @@ use crate::translate::cast;
 use crate::{EmitResult, Unsupported, check_source, reject};
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::emit::TABLE_TO_FILL;
-use runi_model::graph::Graph;
-use runi_model::ir::{Format, Node, Route, SinkNode, SourceNode};
+use runi_model::graph::ScenarioGraph;
+use runi_model::ir::{PipelineNode, RowRoute, SinkNode, SourceNode, StorageFormat};
 use runi_model::schema::Column;
 use runi_model::types::DataType;
 
@@ -31,9 +31,9 @@ enum CellEncoding<'s> {
 }
 
 /// Whether the cells of an output come back unchanged. With `nulls="NA"`, for example, the text `NA` would become null.
-fn reads_as_written(source: &Format, sink: &Format) -> bool {
+fn reads_as_written(source: &StorageFormat, sink: &StorageFormat) -> bool {
     match (source, sink) {
-        (Format::Csv(read), Format::Csv(written)) => {
+        (StorageFormat::Csv(read), StorageFormat::Csv(written)) => {
             (read.header, read.delimiter, read.quote, &read.nulls)
                 == (
                     written.header,
@@ -49,10 +49,10 @@ fn reads_as_written(source: &Format, sink: &Format) -> bool {
 impl<'a> PipelineLowering<'a> {
     /// Lowers each source after those that it refers to.
     pub(super) fn sources(&mut self) -> EmitResult<()> {
-        let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.sources().collect();
+        let mut open: Vec<(&PipelineNode, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
             self.gaps.at(&first.origin);
-            let is_ready = |(_, source): &(&Node, &SourceNode)| {
+            let is_ready = |(_, source): &(&PipelineNode, &SourceNode)| {
                 let references = source
                     .contract
                     .iter()
@@ -72,7 +72,7 @@ impl<'a> PipelineLowering<'a> {
         Ok(())
     }
 
-    fn source(&mut self, node: &Node, source: &SourceNode) -> EmitResult<()> {
+    fn source(&mut self, node: &PipelineNode, source: &SourceNode) -> EmitResult<()> {
         check_source(self.pipeline, source)?;
         reject(&[
             (
@@ -160,7 +160,7 @@ impl<'a> PipelineLowering<'a> {
     /// SQL for the typed value of a raw cell and, if decoding can fail, for whether the cell is present.
     fn decode_cell(
         &mut self,
-        node: &Node,
+        node: &PipelineNode,
         column: &Column,
         cell: String,
         cells: CellEncoding<'_>,
@@ -214,7 +214,7 @@ impl<'a> PipelineLowering<'a> {
     }
 
     /// SQL for the original record, as the quarantine shows it.
-    fn raw_record(&self, node: &Node, cells: CellEncoding<'_>) -> String {
+    fn raw_record(&self, node: &PipelineNode, cells: CellEncoding<'_>) -> String {
         if cells == CellEncoding::Json {
             let fields: Vec<_> = node
                 .schema
@@ -259,13 +259,13 @@ impl<'a> PipelineLowering<'a> {
     /// Fills the table of records.
     fn load(
         &mut self,
-        node: &Node,
+        node: &PipelineNode,
         source: &SourceNode,
         table: &str,
     ) -> EmitResult<CellEncoding<'a>> {
         let (location, stored) = (&source.location, table_at(&source.location.path));
         let is_read = |path: String| {
-            let graph = Graph::new([
+            let graph = ScenarioGraph::new([
                 (
                     vec![(location.path.as_str(), location.format.record_format())],
                     vec![],
@@ -280,7 +280,7 @@ impl<'a> PipelineLowering<'a> {
             .clone()
             .find(|sink| table_at(&sink.location.path) == stored)
         {
-            Some(sink) if sink.route == Route::Invalid => {
+            Some(sink) if sink.route == RowRoute::Invalid => {
                 return Err(Unsupported::new("a source that reads a quarantine"));
             }
             Some(sink)
@@ -310,8 +310,8 @@ impl<'a> PipelineLowering<'a> {
                         query,
                     });
                     return Ok(match location.format {
-                        Format::Csv(_) => CellEncoding::Text,
-                        Format::Json { .. } => CellEncoding::Json,
+                        StorageFormat::Csv(_) => CellEncoding::Text,
+                        StorageFormat::Json { .. } => CellEncoding::Json,
                         _ => CellEncoding::Typed,
                     });
                 }

@@ -7,7 +7,7 @@ use crate::quote::{self, item, name};
 use crate::translate::{TranslationScope, TranslationState, bare};
 use crate::{EmitResult, conditions, nullable_schema};
 use runi_model::contract::OnFail;
-use runi_model::ir::{Node, NodeKind, QueryNode, RowAction, RowsNode};
+use runi_model::ir::{NodeKind, PipelineNode, QueryNode, RowAction, RowsNode};
 use runi_model::schema::{Column, Schema};
 use runi_model::types::DataType;
 use runi_sql::resolved::{resolve_expr, resolve_query};
@@ -107,7 +107,7 @@ impl RowStepState {
 }
 
 impl PipelineLowering<'_> {
-    pub(super) fn step(&mut self, node: &Node) -> EmitResult<()> {
+    pub(super) fn step(&mut self, node: &PipelineNode) -> EmitResult<()> {
         let view = if node.contract.is_some() {
             format!("{}:unchecked", node.name)
         } else {
@@ -174,7 +174,7 @@ impl PipelineLowering<'_> {
 
     fn query(
         &mut self,
-        node: &Node,
+        node: &PipelineNode,
         view: String,
         query: &QueryNode,
     ) -> EmitResult<ScriptRelation> {

@@ -5,11 +5,11 @@ use super::sql::{expression, literal, name};
 use crate::quote::{self, one_line};
 use crate::translate::is_float;
 use crate::{EmitResult, Unsupported, nullable_schema, range_limit};
-use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
+use runi_model::contract::{Contract, DuplicatePolicy, Field, OnFail, UniqueKey, ValueRange};
 use runi_model::ir::ContractBinding;
 use runi_model::name::snake_case;
 use runi_model::schema::Schema;
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
 
 #[derive(Clone, Default)]
@@ -64,7 +64,7 @@ impl ContractFunctions {
             let condition = expression(
                 &rule.sql,
                 &schema,
-                &Bindings::new(),
+                &SqlBindings::new(),
                 Some(&DataType::Boolean),
             )?
             .0;
@@ -140,12 +140,12 @@ fn line(method: &str, arguments: Vec<RustCode>) -> String {
     RustCode::call(&format!("it.{method}"), arguments).statement(";")
 }
 
-fn key(contract: &Contract, key: &Key) -> String {
+fn key(contract: &Contract, key: &UniqueKey) -> String {
     let order = || vec![RustCode::option(key.order.as_deref().map(text))];
     let duplicates = match key.duplicates {
-        Duplicates::RejectAll => "Duplicates::RejectAll".into(),
-        Duplicates::KeepFirst => RustCode::call("Duplicates::KeepFirst", order()),
-        Duplicates::KeepLast => RustCode::call("Duplicates::KeepLast", order()),
+        DuplicatePolicy::RejectAll => "Duplicates::RejectAll".into(),
+        DuplicatePolicy::KeepFirst => RustCode::call("Duplicates::KeepFirst", order()),
+        DuplicatePolicy::KeepLast => RustCode::call("Duplicates::KeepLast", order()),
     };
     line(
         if key.primary { "key" } else { "unique" },

@@ -9,10 +9,11 @@ use crate::quote::one_line;
 use crate::{EmitGap, EmitResult, Unsupported, check_source, nullable_schema};
 use runi_model::contract::OnFail;
 use runi_model::ir::{
-    Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, RowAction, RowsNode, SourceNode,
+    NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowCondition, RowsNode,
+    SourceNode,
 };
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
 use runi_sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
 use std::collections::BTreeMap;
@@ -120,7 +121,7 @@ impl ScenarioWriter<'_> {
         self.body += &format!("\n{}", comment(title));
     }
 
-    fn heading(&mut self, node: &Node, kind: &str, uses: Option<&str>) {
+    fn heading(&mut self, node: &PipelineNode, kind: &str, uses: Option<&str>) {
         let uses = uses
             .filter(|uses| *uses != node.name)
             .map(|uses| format!(": {uses}"))
@@ -155,7 +156,7 @@ impl ScenarioWriter<'_> {
 
     /// Reads each source after those that it refers to.
     fn sources(&mut self) -> EmitResult<()> {
-        let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.sources().collect();
+        let mut open: Vec<(&PipelineNode, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
             self.gaps.at(&first.origin);
             let is_open = |name: &str| {
@@ -163,7 +164,7 @@ impl ScenarioWriter<'_> {
                     .flat_map(|(_, source)| &source.contract)
                     .any(|binding| binding.contract.name == name)
             };
-            let is_ready = |(_, source): &(&Node, &SourceNode)| {
+            let is_ready = |(_, source): &(&PipelineNode, &SourceNode)| {
                 !source
                     .contract
                     .iter()
@@ -183,7 +184,7 @@ impl ScenarioWriter<'_> {
         Ok(())
     }
 
-    fn source(&mut self, node: &Node, source: &SourceNode) -> EmitResult<()> {
+    fn source(&mut self, node: &PipelineNode, source: &SourceNode) -> EmitResult<()> {
         check_source(self.pipeline, source)?;
         if node.schema.columns.is_empty() {
             return Err(Unsupported::new("the columns of this source"));
@@ -229,7 +230,7 @@ impl ScenarioWriter<'_> {
         Ok(())
     }
 
-    fn validated(&mut self, node: &Node, view: NodeView) -> EmitResult<NodeView> {
+    fn validated(&mut self, node: &PipelineNode, view: NodeView) -> EmitResult<NodeView> {
         let Some(binding) = &node.contract else {
             return Ok(view);
         };
@@ -244,7 +245,7 @@ impl ScenarioWriter<'_> {
         Ok(NodeView { name, ..view })
     }
 
-    fn query(&mut self, node: &Node, query: &QueryNode) -> EmitResult<NodeView> {
+    fn query(&mut self, node: &PipelineNode, query: &QueryNode) -> EmitResult<NodeView> {
         self.heading(node, "Step", query.uses.as_deref());
         let (mut schemas, mut views) = (Vec::new(), Vec::new());
         for (called, id) in &query.views {
@@ -286,9 +287,9 @@ impl ScenarioWriter<'_> {
         &mut self,
         view: NodeView,
         stage: &str,
-        then: Vec<Condition>,
+        then: Vec<RowCondition>,
         on_fail: OnFail,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> EmitResult<NodeView> {
         let step = crate::conditions(then, on_fail, bindings);
         if step.then.is_empty() {

@@ -6,26 +6,27 @@ use super::sql::expression;
 use crate::{EmitResult, Unsupported, reject};
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{
-    Compression, Csv, Format, Location, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode,
+    Compression, CsvDialect, DataLocation, NodeKind, PipelineNode, RowRoute, SinkColumn, SinkNode,
+    StorageFormat, WriteMode,
 };
 use runi_model::types::DataType;
 
 /// The value of a `Format`, after the statements in `body` that it needs.
-pub(super) fn format(location: &Location, body: &mut String) -> EmitResult<RustCode> {
+pub(super) fn format(location: &DataLocation, body: &mut String) -> EmitResult<RustCode> {
     let compression = |compression: Compression| format!("Compression::{compression:?}");
 
     Ok(match &location.format {
-        Format::Postgres { .. } | Format::Database { .. } => {
+        StorageFormat::Postgres { .. } | StorageFormat::Database { .. } => {
             return Err(Unsupported::new("a table of a database"));
         }
-        Format::Plugin(used) => {
+        StorageFormat::Plugin(used) => {
             return Err(Unsupported::new(format!(
                 "`type={}` of a plugin",
                 used.name
             )));
         }
-        Format::Kafka(_) => return Err(Unsupported::new("a Kafka topic")),
-        Format::FixedWidth(_) | Format::Spreadsheet(_) => {
+        StorageFormat::Kafka(_) => return Err(Unsupported::new("a Kafka topic")),
+        StorageFormat::FixedWidth(_) | StorageFormat::Spreadsheet(_) => {
             return Err(Unsupported::new(format!(
                 "`type={}`",
                 location.format.name()
@@ -39,19 +40,19 @@ pub(super) fn format(location: &Location, body: &mut String) -> EmitResult<RustC
         _ if location.scheme().is_some() => {
             return Err(Unsupported::new("an address; it only uses the local disk"));
         }
-        Format::Parquet {
+        StorageFormat::Parquet {
             encryption_key: Some(_),
         } => return Err(Unsupported::new("`encryption_key=`")),
-        Format::Parquet { .. } => "Format::Parquet".into(),
-        Format::Arrow => "Format::Arrow".into(),
-        Format::Delta => "Format::Delta".into(),
-        Format::Json { compression: own } => {
+        StorageFormat::Parquet { .. } => "Format::Parquet".into(),
+        StorageFormat::Arrow => "Format::Arrow".into(),
+        StorageFormat::Delta => "Format::Delta".into(),
+        StorageFormat::Json { compression: own } => {
             RustCode::call("Format::Json", vec![compression(*own).into()])
         }
-        Format::Csv(csv) if *csv == Csv::default() => {
+        StorageFormat::Csv(csv) if *csv == CsvDialect::default() => {
             RustCode::call("Format::Csv", vec!["Csv::default()".into()])
         }
-        Format::Csv(csv) => {
+        StorageFormat::Csv(csv) => {
             let byte = |byte: u8| {
                 if byte == b'"' {
                     "b'\"'".to_owned()
@@ -100,9 +101,9 @@ impl<'a> ScenarioWriter<'a> {
             let mut sinks: Vec<_> = pipeline
                 .sinks
                 .iter()
-                .filter(|sink| sink.input == node.id && sink.route != Route::Invalid)
+                .filter(|sink| sink.input == node.id && sink.route != RowRoute::Invalid)
                 .collect();
-            sinks.sort_by_key(|sink| sink.route == Route::Otherwise);
+            sinks.sort_by_key(|sink| sink.route == RowRoute::Otherwise);
             for sink in sinks {
                 let mut calls = self.route(sink, &view)?;
                 calls.extend(self.columns(sink, node)?);
@@ -125,7 +126,7 @@ impl<'a> ScenarioWriter<'a> {
         for sink in pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.route == Route::Invalid)
+            .filter(|sink| sink.route == RowRoute::Invalid)
         {
             self.sink(sink, Vec::new())?;
             self.call("run.write_quarantine", vec!["sink".into()]);
@@ -146,9 +147,9 @@ impl<'a> ScenarioWriter<'a> {
         };
 
         let route = match &sink.route {
-            Route::When(sql) => Some(condition("sink.when", sql)?),
-            Route::Otherwise => Some(RustCode::call("sink.otherwise", Vec::new())),
-            Route::All | Route::Invalid => None,
+            RowRoute::When(sql) => Some(condition("sink.when", sql)?),
+            RowRoute::Otherwise => Some(RustCode::call("sink.otherwise", Vec::new())),
+            RowRoute::All | RowRoute::Invalid => None,
         };
         Ok(route
             .into_iter()
@@ -161,7 +162,7 @@ impl<'a> ScenarioWriter<'a> {
             .collect())
     }
 
-    fn columns(&mut self, sink: &SinkNode, node: &Node) -> EmitResult<Vec<RustCode>> {
+    fn columns(&mut self, sink: &SinkNode, node: &PipelineNode) -> EmitResult<Vec<RustCode>> {
         let own: Vec<_> = sink
             .columns
             .iter()
@@ -270,7 +271,7 @@ impl<'a> ScenarioWriter<'a> {
 
         self.section(&format!("Sink {}", sink.name));
         let format = format(&sink.location, &mut self.body)?;
-        let is_table = sink.location.format == Format::Delta;
+        let is_table = sink.location.format == StorageFormat::Delta;
         reject(&[
             (sink.metadata, "`metadata=true`"),
             (sink.deletion_vectors, "`deletion_vectors=true`"),
@@ -284,7 +285,7 @@ impl<'a> ScenarioWriter<'a> {
                 "this `mode=` for files",
             ),
             (
-                sink.route == Route::Invalid && !sink.mode.key().is_empty(),
+                sink.route == RowRoute::Invalid && !sink.mode.key().is_empty(),
                 "a quarantine with this `mode=`",
             ),
         ])?;

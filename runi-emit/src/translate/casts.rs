@@ -1,14 +1,14 @@
 //! Casts and literals.
 
 use super::{bare, is_float, matches, scale, times};
-use crate::dialect::{Dialect, second_digits};
+use crate::dialect::{ScriptDialect, second_digits};
 use crate::lower::cells::{NUMBER, largest_decimal};
 use crate::{EmitResult, Unsupported, quote};
 use runi_model::types::DataType;
 
 /// `None` is null.
 pub(crate) fn literal(
-    dialect: &dyn Dialect,
+    dialect: &dyn ScriptDialect,
     text: Option<&str>,
     ty: &DataType,
 ) -> EmitResult<String> {
@@ -29,7 +29,7 @@ pub(crate) fn literal(
 
 /// Converts a value as Runi does.
 pub(crate) fn cast(
-    dialect: &dyn Dialect,
+    dialect: &dyn ScriptDialect,
     value: String,
     from: &DataType,
     to: &DataType,
@@ -89,7 +89,7 @@ pub(crate) fn cast(
 const WHOLE_NUMBER: &str = r"^[ \t\r\n]*[+-]?[0-9]+[ \t\r\n]*$";
 
 pub(super) fn try_cast(
-    dialect: &dyn Dialect,
+    dialect: &dyn ScriptDialect,
     value: &str,
     from: &DataType,
     to: &DataType,
@@ -103,7 +103,7 @@ pub(super) fn try_cast(
 }
 
 /// Null if the text is not a value of the type. `None` for types that cannot be read. A cast accepts more than a cell of a source.
-fn parse(dialect: &dyn Dialect, text: &str, ty: &DataType) -> EmitResult<Option<String>> {
+fn parse(dialect: &dyn ScriptDialect, text: &str, ty: &DataType) -> EmitResult<Option<String>> {
     let name = dialect.type_name(ty)?;
     let trimmed = format!("trim(both {} from {text})", quote::text(" \t\r\n"));
     let value = dialect.try_cast(&trimmed, &name);

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::{EmitResult, Unsupported, quote};
 use runi_model::types::DataType;
-use runi_sql::resolved::{Aggregate, Scalar, ScalarKind, Window};
+use runi_sql::resolved::{AggregateCall, OverClause, Scalar, ScalarKind};
 
 /// A whole number that is written out.
 fn number(scalar: &Scalar) -> Option<i32> {
@@ -329,7 +329,7 @@ impl TranslationScope<'_> {
         }))
     }
 
-    pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> EmitResult<String> {
+    pub(super) fn aggregate(&self, call: &AggregateCall, ty: &DataType) -> EmitResult<String> {
         let name = call.name.as_str();
         let order = if call.order.is_empty() {
             String::new()
@@ -470,7 +470,7 @@ impl TranslationScope<'_> {
     }
 
     /// The `over (…)` clause of a window function, with a leading space.
-    fn over_clause(&self, window: &Window) -> EmitResult<String> {
+    fn over_clause(&self, window: &OverClause) -> EmitResult<String> {
         let partition = window
             .partition
             .iter()

@@ -12,7 +12,7 @@ pub(crate) use casts::{cast, literal};
 pub(crate) use pattern::matches;
 pub(crate) use select::{SelectClause, all_of, select_from};
 
-use crate::dialect::Dialect;
+use crate::dialect::ScriptDialect;
 use crate::{EmitResult, Unsupported, quote};
 use runi_model::types::DataType;
 use runi_sql::resolved::{Scalar, ScalarKind, SortKey};
@@ -29,7 +29,7 @@ pub(crate) const PERIODS: [&str; 8] = [
 /// What an expression can read.
 #[derive(Clone, Copy)]
 pub(crate) struct TranslationScope<'a> {
-    pub(crate) dialect: &'a dyn Dialect,
+    pub(crate) dialect: &'a dyn ScriptDialect,
     /// The SQL of each column.
     pub(crate) columns: &'a [String],
     pub(crate) outer: Option<&'a TranslationScope<'a>>,
@@ -165,7 +165,7 @@ fn scale(ty: &DataType) -> i8 {
 
 impl<'a> TranslationScope<'a> {
     pub(crate) fn new(
-        dialect: &'a dyn Dialect,
+        dialect: &'a dyn ScriptDialect,
         columns: &'a [String],
         seen: &'a TranslationState,
     ) -> Self {

@@ -1,6 +1,6 @@
 //! Regular expressions. Classes such as `\d`, and flags such as `(?i)`, differ between engines, so they become explicit ranges.
 
-use crate::dialect::Dialect;
+use crate::dialect::ScriptDialect;
 use crate::{EmitResult, Unsupported, quote};
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
@@ -8,7 +8,11 @@ use regex_syntax::hir::{Class, Hir, HirKind, Look};
 const MAX_REPETITIONS: u32 = 255;
 
 /// Whether a part of `text` matches a pattern in Runi's syntax.
-pub(crate) fn matches(dialect: &dyn Dialect, text: &str, pattern: &str) -> EmitResult<String> {
+pub(crate) fn matches(
+    dialect: &dyn ScriptDialect,
+    text: &str,
+    pattern: &str,
+) -> EmitResult<String> {
     let written = regex_syntax::parse(pattern)
         .ok()
         .and_then(|hir| write(dialect, &hir, false));
@@ -20,7 +24,7 @@ pub(crate) fn matches(dialect: &dyn Dialect, text: &str, pattern: &str) -> EmitR
 
 /// `regexp_replace`. All arguments after `text` are plain.
 pub(super) fn replace(
-    dialect: &dyn Dialect,
+    dialect: &dyn ScriptDialect,
     text: &str,
     pattern: &str,
     replacement: &str,
@@ -79,7 +83,7 @@ fn has_one_match(hir: &Hir) -> bool {
     }
 }
 
-fn write(dialect: &dyn Dialect, hir: &Hir, keeps_groups: bool) -> Option<String> {
+fn write(dialect: &dyn ScriptDialect, hir: &Hir, keeps_groups: bool) -> Option<String> {
     let character = |character: char| match character {
         _ if character.is_ascii_alphanumeric() || " _@:,/=!#%&'\"<>;~`".contains(character) => {
             character.to_string()

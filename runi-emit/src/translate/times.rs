@@ -1,7 +1,7 @@
 //! Dates and times as text. The databases have other formats and guess more, so the text is built and taken apart piece by piece.
 
 use super::matches;
-use crate::dialect::Dialect;
+use crate::dialect::ScriptDialect;
 use crate::quote::text;
 use crate::{EmitResult, Unsupported};
 
@@ -71,7 +71,7 @@ pub(super) fn timestamp_text(time: &str, has_zone: bool) -> EmitResult<String> {
 }
 
 /// Null if the text is not a timestamp. Digits after the sixth are cut off.
-pub(super) fn instant(dialect: &dyn Dialect, value: &str) -> EmitResult<String> {
+pub(super) fn instant(dialect: &dyn ScriptDialect, value: &str) -> EmitResult<String> {
     let with_colons = format!(
         r"regexp_replace(replace({value}, 'UTC', 'Z'), '^(.{{11}})([0-9]{{2}})([0-9]{{2}})', '\1\2:\3:')"
     );
@@ -85,7 +85,7 @@ pub(super) fn instant(dialect: &dyn Dialect, value: &str) -> EmitResult<String> 
 }
 
 /// Null if the text is not a date or a timestamp.
-pub(super) fn date(dialect: &dyn Dialect, value: &str) -> EmitResult<String> {
+pub(super) fn date(dialect: &dyn ScriptDialect, value: &str) -> EmitResult<String> {
     Ok(format!(
         "case when {} then {} when {} then {} else cast({} as date) end",
         matches(dialect, value, "^[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}$")?,
@@ -97,7 +97,11 @@ pub(super) fn date(dialect: &dyn Dialect, value: &str) -> EmitResult<String> {
 }
 
 /// Null if the text is not a date in a format that has a year, a month, a day, and punctuation.
-pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> EmitResult<String> {
+pub(super) fn date_in(
+    dialect: &dyn ScriptDialect,
+    value: &str,
+    format: &str,
+) -> EmitResult<String> {
     let rejected = || Unsupported::new(format!("the format `{format}`"));
     let (mut pattern, mut fields, mut characters) =
         ("^".to_owned(), Vec::new(), format.chars().peekable());

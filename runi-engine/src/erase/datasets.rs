@@ -1,14 +1,14 @@
 //! All sources and outputs of a workspace, and where their columns come from.
 
-use super::flow::{ColumnId, Flow, Flows, trace};
+use super::flow::{ColumnId, ValueFlow, ValueFlows, trace};
 use runi_model::contract::{Contract, Mask};
 use runi_model::glob::{matcher, parents, trim_path};
-use runi_model::ir::{Location, Pipeline, Route, SinkColumn, SinkNode, SourceNode};
+use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkColumn, SinkNode, SourceNode};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The mask `hash` or `tokenise`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Keyed {
+pub(super) struct KeyedMask {
     pub(super) mask: Mask,
     pub(super) category: Option<String>,
     /// The reference of the secret.
@@ -16,7 +16,7 @@ pub(super) struct Keyed {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Encrypted {
+pub(super) struct EncryptionMask {
     /// The reference of the secret.
     pub(super) key: String,
     pub(super) contract: String,
@@ -25,38 +25,38 @@ pub(super) struct Encrypted {
 
 /// The masks that a value has passed, in this order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Form {
-    pub(super) keyed: Vec<Keyed>,
-    pub(super) encrypted: Option<Encrypted>,
+pub(super) struct MaskChain {
+    pub(super) keyed: Vec<KeyedMask>,
+    pub(super) encrypted: Option<EncryptionMask>,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct DatasetColumn {
+pub(super) struct ErasureColumn {
     /// Its origins are columns of other datasets. The other facts are about the whole way from the first source.
-    pub(super) flow: Flow,
+    pub(super) flow: ValueFlow,
     /// `None` if no key tells which value a cell has.
-    pub(super) form: Option<Form>,
+    pub(super) form: Option<MaskChain>,
 }
 
 #[derive(Debug)]
-pub(super) struct Dataset<'a> {
+pub(super) struct ErasureDataset<'a> {
     /// A `*` stands for all intervals.
-    pub(super) location: Location,
+    pub(super) location: DataLocation,
     /// `None` if no scenario writes it.
     pub(super) sink: Option<&'a SinkNode>,
     /// Those of its sinks and of the sources that read it.
     pub(super) contracts: Vec<&'a Contract>,
-    pub(super) columns: BTreeMap<String, DatasetColumn>,
+    pub(super) columns: BTreeMap<String, ErasureColumn>,
 }
 
 #[derive(Debug)]
-pub(super) struct Datasets<'a> {
-    pub(super) all: Vec<Dataset<'a>>,
+pub(super) struct ErasureDatasets<'a> {
+    pub(super) all: Vec<ErasureDataset<'a>>,
     /// Each scenario with the columns of its nodes.
-    pub(super) scenarios: Vec<(&'a Pipeline, Vec<Flows>)>,
+    pub(super) scenarios: Vec<(&'a Pipeline, Vec<ValueFlows>)>,
 }
 
-impl<'a> Datasets<'a> {
+impl<'a> ErasureDatasets<'a> {
     /// The writers of a dataset must come before its readers.
     pub(super) fn of(pipelines: &'a [Pipeline]) -> Self {
         let mut found = Self {
@@ -68,7 +68,7 @@ impl<'a> Datasets<'a> {
             for sink in pipeline
                 .sinks
                 .iter()
-                .filter(|sink| sink.route != Route::Invalid)
+                .filter(|sink| sink.route != RowRoute::Invalid)
             {
                 found.add_sink(pipeline, sink, traced.get(sink.input.index()));
             }
@@ -77,11 +77,11 @@ impl<'a> Datasets<'a> {
         found
     }
 
-    pub(super) fn column(&self, (dataset, name): &ColumnId) -> Option<&DatasetColumn> {
+    pub(super) fn column(&self, (dataset, name): &ColumnId) -> Option<&ErasureColumn> {
         self.all.get(*dataset)?.columns.get(name)
     }
 
-    pub(super) fn columns(&self) -> impl Iterator<Item = (ColumnId, &DatasetColumn)> {
+    pub(super) fn columns(&self) -> impl Iterator<Item = (ColumnId, &ErasureColumn)> {
         let all = self.all.iter().enumerate();
         all.flat_map(|(at, dataset)| {
             dataset
@@ -93,7 +93,7 @@ impl<'a> Datasets<'a> {
 
     /// The columns for a field of a contract.
     pub(super) fn of_field(&self, contract: &str, field: &str) -> Vec<ColumnId> {
-        let has = |dataset: &Dataset<'_>| {
+        let has = |dataset: &ErasureDataset<'_>| {
             dataset.columns.contains_key(field)
                 && dataset.contracts.iter().any(|own| own.name == contract)
         };
@@ -116,7 +116,7 @@ impl<'a> Datasets<'a> {
     /// These columns, and all that are computed from them.
     pub(super) fn downstream(&self, mut found: BTreeSet<ColumnId>) -> BTreeSet<ColumnId> {
         loop {
-            let is_new = |(id, column): &(ColumnId, &DatasetColumn)| {
+            let is_new = |(id, column): &(ColumnId, &ErasureColumn)| {
                 !found.contains(id) && !column.flow.origins.is_disjoint(&found)
             };
             let new: Vec<ColumnId> = self.columns().filter(is_new).map(|(id, _)| id).collect();
@@ -128,11 +128,11 @@ impl<'a> Datasets<'a> {
     }
 
     /// A column of a step, with what happened to its values in earlier scenarios.
-    pub(super) fn resolve(&self, flow: &Flow) -> DatasetColumn {
+    pub(super) fn resolve(&self, flow: &ValueFlow) -> ErasureColumn {
         let mut whole = flow.clone();
         let mut forms = Vec::new();
         for origin in flow.origins.iter().filter_map(|origin| self.column(origin)) {
-            whole.merge(&Flow {
+            whole.merge(&ValueFlow {
                 origins: BTreeSet::new(),
                 is_computed: false,
                 ..origin.flow.clone()
@@ -141,14 +141,14 @@ impl<'a> Datasets<'a> {
         }
         forms.dedup();
         let form = match forms.as_slice() {
-            _ if flow.is_computed => Some(Form::default()),
-            [] => Some(Form::default()),
+            _ if flow.is_computed => Some(MaskChain::default()),
+            [] => Some(MaskChain::default()),
             [form] => form
                 .clone()
-                .filter(|form| !flow.is_cleaned || *form == Form::default()),
+                .filter(|form| !flow.is_cleaned || *form == MaskChain::default()),
             _ => None,
         };
-        DatasetColumn { flow: whole, form }
+        ErasureColumn { flow: whole, form }
     }
 
     fn add_source(&mut self, source: &'a SourceNode) -> Vec<usize> {
@@ -157,7 +157,7 @@ impl<'a> Datasets<'a> {
             return Vec::new();
         }
         let location = source.location.of_all_intervals();
-        let is_read = |dataset: &Dataset<'_>| match dataset.sink {
+        let is_read = |dataset: &ErasureDataset<'_>| match dataset.sink {
             Some(sink) => reads(&location.path, &dataset.location, &sink.partition),
             None => dataset.location == location,
         };
@@ -171,7 +171,7 @@ impl<'a> Datasets<'a> {
 
         if read.is_empty() {
             read.push(self.all.len());
-            self.all.push(Dataset {
+            self.all.push(ErasureDataset {
                 location,
                 sink: None,
                 contracts: Vec::new(),
@@ -185,9 +185,9 @@ impl<'a> Datasets<'a> {
             };
             dataset.contracts.push(&binding.contract);
             if dataset.sink.is_none() {
-                let plain = DatasetColumn {
-                    flow: Flow::default(),
-                    form: Some(Form::default()),
+                let plain = ErasureColumn {
+                    flow: ValueFlow::default(),
+                    form: Some(MaskChain::default()),
                 };
                 dataset.columns.extend(
                     binding
@@ -201,15 +201,15 @@ impl<'a> Datasets<'a> {
         read
     }
 
-    fn add_sink(&mut self, pipeline: &Pipeline, sink: &'a SinkNode, flows: Option<&Flows>) {
+    fn add_sink(&mut self, pipeline: &Pipeline, sink: &'a SinkNode, flows: Option<&ValueFlows>) {
         let column = |column: &SinkColumn| {
             let flow = flows
                 .and_then(|flows| flows.get(&column.name))
                 .filter(|_| !column.mask.as_ref().is_some_and(Mask::erases_value));
-            let DatasetColumn { flow, form } = self.resolve(&flow.cloned().unwrap_or_default());
+            let ErasureColumn { flow, form } = self.resolve(&flow.cloned().unwrap_or_default());
             (
                 column.name.clone(),
-                DatasetColumn {
+                ErasureColumn {
                     flow,
                     form: form.and_then(|form| masked(form, pipeline, sink, column)),
                 },
@@ -218,12 +218,12 @@ impl<'a> Datasets<'a> {
         let columns: Vec<_> = sink.columns.iter().map(column).collect();
 
         let location = sink.location.of_all_intervals();
-        let is_same = |dataset: &Dataset<'_>| {
+        let is_same = |dataset: &ErasureDataset<'_>| {
             dataset.sink.is_some() && trim_path(&dataset.location.path) == trim_path(&location.path)
         };
         let at = self.all.iter().position(is_same).unwrap_or(self.all.len());
         if at == self.all.len() {
-            self.all.push(Dataset {
+            self.all.push(ErasureDataset {
                 location,
                 sink: Some(sink),
                 contracts: Vec::new(),
@@ -249,11 +249,11 @@ impl<'a> Datasets<'a> {
 }
 
 fn masked(
-    mut form: Form,
+    mut form: MaskChain,
     pipeline: &Pipeline,
     sink: &SinkNode,
     column: &SinkColumn,
-) -> Option<Form> {
+) -> Option<MaskChain> {
     let Some(mask) = &column.mask else {
         return Some(form);
     };
@@ -261,7 +261,7 @@ fn masked(
     match mask {
         _ if form.encrypted.is_some() => return None,
         Mask::Hash | Mask::Tokenise => {
-            form.keyed.push(Keyed {
+            form.keyed.push(KeyedMask {
                 mask: mask.clone(),
                 category: column.category.clone(),
                 key: pipeline.mask_key.clone()?,
@@ -269,7 +269,7 @@ fn masked(
         }
         Mask::Encrypt => {
             let contract = sink.contract.as_ref()?.contract.name.clone();
-            form.encrypted = Some(Encrypted {
+            form.encrypted = Some(EncryptionMask {
                 key: pipeline.encryption_key.clone()?,
                 contract,
                 field: column.name.clone(),
@@ -281,7 +281,7 @@ fn masked(
 }
 
 /// Whether a source with this path or glob reads an output.
-pub(super) fn reads(source: &str, output: &Location, partition: &[String]) -> bool {
+pub(super) fn reads(source: &str, output: &DataLocation, partition: &[String]) -> bool {
     let (source, written) = (trim_path(source), trim_path(&output.path));
     let matches = |glob: &str, path: &str| matcher(glob).is_some_and(|glob| glob.is_match(path));
     source == written

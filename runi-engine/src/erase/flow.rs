@@ -3,9 +3,11 @@
 //! The lineage of a sink only says that a column is computed. An erasure has to know more: `lower(email)` still names the same person, but
 //! `id + 1` names another one.
 
-use runi_model::ir::{Node, NodeKind, Pipeline, QueryNode, RowAction, RowsNode, SourceNode};
+use runi_model::ir::{
+    NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowsNode, SourceNode,
+};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Certainty, Dependence, Influence, MaskSet, SqlEngine};
+use runi_model::sql::{Dependence, Influence, LineageCertainty, MaskSet, SqlEngine};
 use runi_sql::DataFusionEngine;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +16,7 @@ pub(super) type ColumnId = (usize, String);
 
 /// Where the values of a column come from.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Flow {
+pub(super) struct ValueFlow {
     pub(super) origins: BTreeSet<ColumnId>,
     /// Whether a cell can have another value than one of the origins.
     pub(super) is_computed: bool,
@@ -29,9 +31,9 @@ pub(super) struct Flow {
     pub(super) is_self_joined: bool,
 }
 
-pub(super) type Flows = BTreeMap<String, Flow>;
+pub(super) type ValueFlows = BTreeMap<String, ValueFlow>;
 
-impl Flow {
+impl ValueFlow {
     pub(super) fn merge(&mut self, other: &Self) {
         self.origins.extend(other.origins.iter().cloned());
         self.is_computed |= other.is_computed;
@@ -83,15 +85,15 @@ impl Flow {
 pub(super) fn trace<'a>(
     pipeline: &'a Pipeline,
     datasets: &mut dyn FnMut(&'a SourceNode) -> Vec<usize>,
-) -> Vec<Flows> {
-    let mut traced: Vec<Flows> = Vec::new();
+) -> Vec<ValueFlows> {
+    let mut traced: Vec<ValueFlows> = Vec::new();
     for node in &pipeline.nodes {
         let flows = match &node.kind {
             NodeKind::Source(source) => {
                 let read = datasets(source);
-                let flow = |name: &str| Flow {
+                let flow = |name: &str| ValueFlow {
                     origins: read.iter().map(|at| (*at, name.to_owned())).collect(),
-                    ..Flow::default()
+                    ..ValueFlow::default()
                 };
                 node.schema
                     .names()
@@ -103,7 +105,7 @@ pub(super) fn trace<'a>(
                 traced.get(rows.input.index()),
             ) {
                 (Some(input), Some(flows)) => of_rows(rows, input.schema.clone(), flows.clone()),
-                _ => Flows::new(),
+                _ => ValueFlows::new(),
             },
             NodeKind::Query(query) => of_query(node, query, pipeline, &traced),
         };
@@ -113,7 +115,7 @@ pub(super) fn trace<'a>(
     traced
 }
 
-fn of_rows(step: &RowsNode, mut schema: Schema, mut flows: Flows) -> Flows {
+fn of_rows(step: &RowsNode, mut schema: Schema, mut flows: ValueFlows) -> ValueFlows {
     for action in &step.actions {
         match action {
             RowAction::Assign(assignments) => {
@@ -138,7 +140,7 @@ fn of_rows(step: &RowsNode, mut schema: Schema, mut flows: Flows) -> Flows {
                                 nullable: true,
                             });
                         }
-                        Err(_) => flow = Flow::of_all(before.values()),
+                        Err(_) => flow = ValueFlow::of_all(before.values()),
                     }
                     flows.insert(name.clone(), flow);
                 }
@@ -171,11 +173,16 @@ fn of_rows(step: &RowsNode, mut schema: Schema, mut flows: Flows) -> Flows {
     flows
 }
 
-fn of_query(node: &Node, query: &QueryNode, pipeline: &Pipeline, traced: &[Flows]) -> Flows {
+fn of_query(
+    node: &PipelineNode,
+    query: &QueryNode,
+    pipeline: &Pipeline,
+    traced: &[ValueFlows],
+) -> ValueFlows {
     let schemas = query.views.iter().filter_map(|(name, id)| {
         Some((name.clone(), pipeline.nodes.get(id.index())?.schema.clone()))
     });
-    let views: BTreeMap<&str, &Flows> = query
+    let views: BTreeMap<&str, &ValueFlows> = query
         .views
         .iter()
         .filter_map(|(name, id)| Some((name.as_str(), traced.get(id.index())?)))
@@ -195,7 +202,7 @@ fn of_query(node: &Node, query: &QueryNode, pipeline: &Pipeline, traced: &[Flows
         || count("join") + count("with") > 0
         || views.keys().any(|view| count(view) > 1);
 
-    let datasets = |flows: &Flows| {
+    let datasets = |flows: &ValueFlows| {
         flows
             .values()
             .flat_map(|flow| &flow.origins)
@@ -215,12 +222,12 @@ fn of_query(node: &Node, query: &QueryNode, pipeline: &Pipeline, traced: &[Flows
             .iter()
             .flat_map(|typed| &typed.columns)
             .find(|column| column.name == name);
-        let mut flow = Flow {
+        let mut flow = ValueFlow {
             is_joined,
             is_self_joined,
-            ..Flow::default()
+            ..ValueFlow::default()
         };
-        match column.filter(|column| !matches!(column.certainty, Certainty::Opaque(_))) {
+        match column.filter(|column| !matches!(column.certainty, LineageCertainty::Opaque(_))) {
             Some(column) => {
                 for (read, how) in &column.from {
                     flow.add(
@@ -232,7 +239,7 @@ fn of_query(node: &Node, query: &QueryNode, pipeline: &Pipeline, traced: &[Flows
                     );
                 }
             }
-            None => flow.merge(&Flow::of_all(
+            None => flow.merge(&ValueFlow::of_all(
                 views.values().flat_map(|flows| flows.values()),
             )),
         }

@@ -2,46 +2,46 @@
 //!
 //! ```text
 //! flow, datasets   where the columns of all outputs come from, and which masks they have passed
-//! roles, places    which columns tell whose a row is
-//! person, sieve    the values that name the person, and the rows that have them
+//! roles, targets    which columns tell whose a row is
+//! person, matcher    the values that name the person, and the rows that have them
 //! stores           searches files and tables, and removes rows
 //! report           what was removed, and what was not reached
 //! ```
 //!
-//! The search repeats until no place tells another key of the person. Only then are rows removed. The places that tell keys come last, so
+//! The search repeats until no target tells another key of the person. Only then are rows removed. The targets that tell keys come last, so
 //! an erasure that was killed can be repeated.
 
 mod datasets;
 mod flow;
+mod matcher;
 mod person;
-mod places;
 mod report;
 mod roles;
-mod sieve;
 mod stores;
+mod targets;
 
-pub use report::{PlaceKind, PlaceReport, Report};
-pub use sieve::Sieve;
+pub use matcher::SubjectMatcher;
+pub use report::{ErasureReport, ErasureTargetKind, ErasureTargetReport};
 
 use crate::error::EngineError;
 use crate::run::{RunOptions, rewrites};
-use datasets::{Datasets, reads};
-use person::{Known, Person, canonical_text};
-use places::{Place, places};
-use roles::{Roles, SUBJECT};
-use runi_io::connector::Found;
+use datasets::{ErasureDatasets, reads};
+use matcher::MatchObservations;
+use person::{DataSubject, KnownIdentifier, canonical_text};
+use roles::{SUBJECT, SubjectRoles};
+use runi_io::connector::ErasureMatches;
 use runi_io::redaction::{HIDDEN, SourcePrivacy};
 use runi_io::rewrites::DownstreamSource;
 use runi_model::contract::{Contract, Field};
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::{NodeKind, Pipeline, Route};
-use sieve::Seen;
+use runi_model::ir::{NodeKind, Pipeline, RowRoute};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use stores::Store;
+use stores::ErasureStore;
+use targets::{ErasureTarget, targets};
 
 /// Whom to erase. It cannot be printed.
-pub struct Request {
+pub struct ErasureRequest {
     pub contract: String,
     pub field: String,
     pub value: String,
@@ -49,7 +49,7 @@ pub struct Request {
     pub with: BTreeSet<String>,
     /// Whether all rows with the value are of one person, although they look like those of several.
     pub is_one_person: bool,
-    /// Whether to remove the rows that tell the person's keys, although a place that needs these was not reached.
+    /// Whether to remove the rows that tell the person's keys, although a target that needs these was not reached.
     pub keeps_going: bool,
     pub is_preview: bool,
     /// Scenarios whose outputs are out of reach. They still have to learn which of their inputs have only lost rows.
@@ -82,12 +82,12 @@ impl From<EngineError> for EraseError {
 /// Erases a person from what `pipelines` have written. They must be in the order in which they run.
 ///
 /// # Errors
-/// A place that cannot be reached is not an error, but part of the report.
+/// A target that cannot be reached is not an error, but part of the report.
 pub fn erase(
     pipelines: &[Pipeline],
-    request: &Request,
+    request: &ErasureRequest,
     options: &RunOptions,
-) -> Result<Report, EraseError> {
+) -> Result<ErasureReport, EraseError> {
     let started_at = runi_io::run_log::rfc3339(chrono::Utc::now());
     let not_reached = if request.is_preview {
         Vec::new()
@@ -95,18 +95,18 @@ pub fn erase(
         sweep_cluster_states(pipelines, options)?
     };
 
-    let datasets = Datasets::of(pipelines);
+    let datasets = ErasureDatasets::of(pipelines);
     let (contract, field) = subject(&datasets.contracts(), request)?;
     let text = canonical_text(&field.ty, &request.value)
         .ok_or_else(|| EraseError::WrongType(field.ty.to_string()))?;
-    let roles = Roles::new(datasets, contract, field, request);
+    let roles = SubjectRoles::new(datasets, contract, field, request);
 
-    let known = HashSet::from([Known {
+    let known = HashSet::from([KnownIdentifier {
         identifier: SUBJECT,
         keyed: Vec::new(),
         text,
     }]);
-    let person = Person {
+    let person = DataSubject {
         identifiers: &roles.identifiers,
         known,
         doubtful: HashSet::new(),
@@ -118,55 +118,57 @@ pub fn erase(
         person,
     };
 
-    let mut places = places(&roles, &options.project);
-    let searches = erasure.search(&places)?;
+    let mut targets = targets(&roles, &options.project);
+    let searches = erasure.search(&targets)?;
     if !request.is_one_person {
-        erasure.check_one_person(&places, &searches)?;
+        erasure.check_one_person(&targets, &searches)?;
     }
 
     let has_rows = searches.iter().flatten().any(|(found, _)| found.own() > 0);
-    let mut order: Vec<_> = places.iter_mut().zip(searches).collect();
-    let depth = |place: &Place<'_>| {
-        place
+    let mut order: Vec<_> = targets.iter_mut().zip(searches).collect();
+    let depth = |target: &ErasureTarget<'_>| {
+        target
             .identifiers()
             .iter()
             .filter_map(|at| roles.identifiers.get(*at))
             .map(|known| known.depth)
             .min()
     };
-    order.sort_by_key(|(place, _)| (place.identifiers().len() > 1, Reverse(depth(place))));
+    order.sort_by_key(|(target, _)| (target.identifiers().len() > 1, Reverse(depth(target))));
 
     let mut waits_for: Option<String> = None;
-    for (place, search) in order {
+    for (target, search) in order {
         let done = search.and_then(|(found, seen)| {
-            erasure.describe(place, found, &seen, has_rows);
-            erasure.remove(place, waits_for.as_deref())
+            erasure.describe(target, found, &seen, has_rows);
+            erasure.remove(target, waits_for.as_deref())
         });
         match done {
             Ok(()) => {}
             Err(EngineError::Interrupted) => return Err(EngineError::Interrupted.into()),
             Err(error) => {
-                place
+                target
                     .report
                     .problems
                     .push(erasure.without_value(&format!("{}: {error}", error.code())));
-                if place.report.kind != PlaceKind::Source
-                    && depth(place) > Some(0)
+                if target.report.kind != ErasureTargetKind::Source
+                    && depth(target) > Some(0)
                     && !request.keeps_going
                 {
-                    waits_for.get_or_insert_with(|| place.report.path.clone());
+                    waits_for.get_or_insert_with(|| target.report.path.clone());
                 }
             }
         }
     }
 
-    let is_empty = |place: &Place<'_>| {
-        place.report.found == Found::default() && place.report.problems.is_empty()
+    let is_empty = |target: &ErasureTarget<'_>| {
+        target.report.found == ErasureMatches::default() && target.report.problems.is_empty()
     };
-    places.retain(|place| {
-        place.sink.is_some() || place.report.kind == PlaceKind::Source || !is_empty(place)
+    targets.retain(|target| {
+        target.sink.is_some()
+            || target.report.kind == ErasureTargetKind::Source
+            || !is_empty(target)
     });
-    places.sort_by_key(|place| place.report.kind);
+    targets.sort_by_key(|target| target.report.kind);
     let keys = roles
         .identifiers
         .iter()
@@ -174,7 +176,7 @@ pub fn erase(
         .skip(1)
         .filter(|(at, _)| erasure.person.values(*at).next().is_some());
 
-    Ok(Report {
+    Ok(ErasureReport {
         id: uuid::Uuid::now_v7().to_string(),
         started_at,
         subject: format!("{}.{}", contract.name, field.name),
@@ -187,8 +189,8 @@ pub fn erase(
             .map(|(_, identifier)| identifier.name.clone())
             .collect(),
         not_reached,
-        not_searched: not_searched(pipelines, &places),
-        places: places.into_iter().map(|place| place.report).collect(),
+        not_searched: not_searched(pipelines, &targets),
+        targets: targets.into_iter().map(|target| target.report).collect(),
     })
 }
 
@@ -205,7 +207,7 @@ fn sweep_cluster_states(
             let why = format!(
                 "a run of `{slug}` has not published all of its outputs; run `runi runs trigger {slug} --wait`, and erase again"
             );
-            return Err(EngineError::engine("cannot erase")(why));
+            return Err(EngineError::context("cannot erase")(why));
         }
         if runi_io::temp::sweep_below(&options.root, &state)?.1 > 0 {
             problems.push(format!("a run of `{slug}` still has temporary files; run `runi runs trigger {slug} --wait`, and erase again"));
@@ -217,7 +219,7 @@ fn sweep_cluster_states(
 /// The field that names the person. A reference stands for its target.
 fn subject<'a>(
     contracts: &BTreeMap<&str, &'a Contract>,
-    request: &Request,
+    request: &ErasureRequest,
 ) -> Result<(&'a Contract, &'a Field), EraseError> {
     let find = |name: &String, by: &str| {
         let known = contracts.keys().map(|name| (*name).to_owned()).collect();
@@ -264,23 +266,23 @@ fn subject<'a>(
     Ok(target.unwrap_or((contract, field)))
 }
 
-fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
+fn not_searched(pipelines: &[Pipeline], targets: &[ErasureTarget<'_>]) -> Vec<String> {
     let goldens = pipelines.iter().flat_map(|pipeline| &pipeline.goldens);
     let goldens: Vec<String> = goldens.flat_map(|golden| golden.files()).cloned().collect();
 
     let sinks = pipelines
         .iter()
         .flat_map(|pipeline| &pipeline.sinks)
-        .filter(|sink| sink.route != Route::Invalid);
+        .filter(|sink| sink.route != RowRoute::Invalid);
     let outputs = sinks.map(|sink| sink.location.of_all_intervals().path);
     let unrelated: Vec<String> = outputs
-        .filter(|path| places.iter().all(|place| place.report.path != *path))
+        .filter(|path| targets.iter().all(|target| target.report.path != *path))
         .collect();
     let some = |paths: &[String]| quoted_list(paths.get(..3).unwrap_or(paths));
 
-    let is_hashed = places
+    let is_hashed = targets
         .iter()
-        .flat_map(Place::columns)
+        .flat_map(ErasureTarget::columns)
         .any(|column| !column.form.keyed.is_empty());
 
     let all = [
@@ -295,20 +297,20 @@ fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
     all.into_iter().flatten().collect()
 }
 
-type Search = Result<(Found, Seen), EngineError>;
+type ErasureSearch = Result<(ErasureMatches, MatchObservations), EngineError>;
 
 struct Erasure<'a> {
     pipelines: &'a [Pipeline],
-    request: &'a Request,
+    request: &'a ErasureRequest,
     options: &'a RunOptions,
-    person: Person<'a>,
+    person: DataSubject<'a>,
 }
 
 impl Erasure<'_> {
     /// Only when all keys are known can a row be somebody else's. Its keys are then in doubt, and so are those that they have led to.
-    fn search(&mut self, places: &[Place<'_>]) -> Result<Vec<Search>, EngineError> {
+    fn search(&mut self, targets: &[ErasureTarget<'_>]) -> Result<Vec<ErasureSearch>, EngineError> {
         loop {
-            let (searches, before) = (self.follow_keys(places)?, self.person.doubtful.len());
+            let (searches, before) = (self.follow_keys(targets)?, self.person.doubtful.len());
             self.person.doubtful.extend(
                 searches
                     .iter()
@@ -321,27 +323,30 @@ impl Erasure<'_> {
         }
     }
 
-    /// Searches each place again whenever more values of its columns are known.
-    fn follow_keys(&mut self, places: &[Place<'_>]) -> Result<Vec<Search>, EngineError> {
-        let mut searches: Vec<(Option<usize>, Search)> = places
+    /// Searches each target again whenever more values of its columns are known.
+    fn follow_keys(
+        &mut self,
+        targets: &[ErasureTarget<'_>],
+    ) -> Result<Vec<ErasureSearch>, EngineError> {
+        let mut searches: Vec<(Option<usize>, ErasureSearch)> = targets
             .iter()
             .map(|_| (None, Ok(Default::default())))
             .collect();
         let mut is_done = false;
         while !std::mem::replace(&mut is_done, true) {
-            for (place, (known_then, search)) in places.iter().zip(&mut searches) {
-                let known = place
+            for (target, (known_then, search)) in targets.iter().zip(&mut searches) {
+                let known = target
                     .columns()
                     .map(|column| self.person.values(column.role.identifier).count())
                     .sum();
                 // A table keeps the columns that its sink has lost.
-                let is_table =
-                    place.report.kind == PlaceKind::Output && place.location.format.is_versioned();
+                let is_table = target.report.kind == ErasureTargetKind::Output
+                    && target.location.format.is_versioned();
                 if known == 0 && !is_table || known_then.replace(known) == Some(known) {
                     continue;
                 }
 
-                *search = self.sift(place, &|store, sieve| store.search(sieve));
+                *search = self.match_rows(target, &|store, matcher| store.search(matcher));
                 match search {
                     Ok((_, seen)) => self.person.known.extend(seen.learned.drain()),
                     Err(EngineError::Interrupted) => return Err(EngineError::Interrupted),
@@ -354,25 +359,28 @@ impl Erasure<'_> {
         Ok(searches.into_iter().map(|(_, search)| search).collect())
     }
 
-    fn sift(
+    fn match_rows(
         &self,
-        place: &Place<'_>,
-        each: &dyn Fn(&Store<'_>, &mut Sieve) -> Result<Found, EngineError>,
-    ) -> Search {
-        let (mut sieve, mut found) = (
-            Sieve::new(place, &self.person, self.options)?,
-            Found::default(),
+        target: &ErasureTarget<'_>,
+        each: &dyn Fn(
+            &ErasureStore<'_>,
+            &mut SubjectMatcher,
+        ) -> Result<ErasureMatches, EngineError>,
+    ) -> ErasureSearch {
+        let (mut matcher, mut found) = (
+            SubjectMatcher::new(target, &self.person, self.options)?,
+            ErasureMatches::default(),
         );
-        for store in Store::all(place, self.options)? {
-            found.add(each(&store, &mut sieve)?);
+        for store in ErasureStore::all(target, self.options)? {
+            found.add(each(&store, &mut matcher)?);
         }
-        Ok((found, sieve.seen))
+        Ok((found, matcher.seen))
     }
 
     fn check_one_person(
         &self,
-        places: &[Place<'_>],
-        searches: &[Search],
+        targets: &[ErasureTarget<'_>],
+        searches: &[ErasureSearch],
     ) -> Result<(), EraseError> {
         let Some(subject) = self.person.identifiers.get(SUBJECT) else {
             return Ok(());
@@ -398,24 +406,30 @@ impl Erasure<'_> {
             }
         }
 
-        let stranger = places
+        let stranger = targets
             .iter()
             .zip(searches)
             .find(|(_, search)| search.as_ref().is_ok_and(|(_, seen)| seen.has_stranger));
-        stranger.map_or(Ok(()), |(place, _)| {
+        stranger.map_or(Ok(()), |(target, _)| {
             let why = format!(
                 "a row of `{}` has a key of the person, but another `{}` or none",
-                place.report.path, subject.name
+                target.report.path, subject.name
             );
             Err(EraseError::SeveralPeople(why))
         })
     }
 
-    /// `has_rows` is whether any place has rows of the person.
-    fn describe(&self, place: &mut Place<'_>, found: Found, seen: &Seen, has_rows: bool) {
+    /// `has_rows` is whether any target has rows of the person.
+    fn describe(
+        &self,
+        target: &mut ErasureTarget<'_>,
+        found: ErasureMatches,
+        seen: &MatchObservations,
+        has_rows: bool,
+    ) {
         let mut problems = Vec::new();
-        if place.report.kind == PlaceKind::Source && found.rows > 0 {
-            let problem = if place.location.format.is_log() {
+        if target.report.kind == ErasureTargetKind::Source && found.rows > 0 {
+            let problem = if target.location.format.is_log() {
                 "Runi cannot delete messages, so those that are unread or wait for a window bring the person back; erase again when the stream has \
                  written them, and let the brokers delete them"
             } else {
@@ -423,7 +437,7 @@ impl Erasure<'_> {
             };
             problems.push(problem.to_owned());
         }
-        if place.report.kind != PlaceKind::Source && found.shared_rows > 0 {
+        if target.report.kind != ErasureTargetKind::Source && found.shared_rows > 0 {
             let is_circular = |name: &&String| {
                 **name == self.request.contract || self.request.with.contains(*name)
             };
@@ -441,22 +455,22 @@ impl Erasure<'_> {
             };
             problems.push(format!("rows that may be about other people name the person, and stay; change them in the sources{or}"));
         }
-        if place.location.format.is_log()
-            && place.report.kind != PlaceKind::Source
+        if target.location.format.is_log()
+            && target.report.kind != ErasureTargetKind::Source
             && found.rows > 0
         {
             problems.push("only brokers delete messages; produce tombstones for a compacted topic, or wait for its retention".to_owned());
         }
-        if place.location.plugin_connector().is_some()
-            && place.report.kind != PlaceKind::Source
-            && place.columns().next().is_some()
+        if target.location.plugin_connector().is_some()
+            && target.report.kind != ErasureTargetKind::Source
+            && target.columns().next().is_some()
         {
             problems.push("a plugin has passed its rows on; look for the person in the system that received them".to_owned());
         }
         if seen.has_unreadable {
             problems.push("it has cells that were encrypted with another key; erase again in an environment with that key".to_owned());
         }
-        if place.report.kind != PlaceKind::Source {
+        if target.report.kind != ErasureTargetKind::Source {
             let why = "which Runi cannot trace to a source; undo the change of its scenario and erase again, or check these rows yourself";
             problems.extend(
                 seen.outdated
@@ -470,24 +484,29 @@ impl Erasure<'_> {
                     .to_owned(),
             );
         }
-        problems.extend(self.blind_spots(place, &found, has_rows));
-        if place.report.kind != PlaceKind::Source
+        problems.extend(self.blind_spots(target, &found, has_rows));
+        if target.report.kind != ErasureTargetKind::Source
             && found.rows > 0
-            && let Ok(connector) = self.options.connectors.get(&place.location)
+            && let Ok(connector) = self.options.connectors.get(&target.location)
             && let Some(eraser) = connector.eraser()
-            && let Some(note) = eraser.retention_note(&place.location)
+            && let Some(note) = eraser.retention_note(&target.location)
         {
-            place.report.notes.push(note.to_owned());
+            target.report.notes.push(note.to_owned());
         }
 
-        place.report.found = found;
-        place.report.problems.extend(problems);
+        target.report.found = found;
+        target.report.problems.extend(problems);
     }
 
     /// Explains why the search may have missed rows, because it could not compare masked values.
-    fn blind_spots(&self, place: &Place<'_>, found: &Found, has_rows: bool) -> Vec<String> {
+    fn blind_spots(
+        &self,
+        target: &ErasureTarget<'_>,
+        found: &ErasureMatches,
+        has_rows: bool,
+    ) -> Vec<String> {
         let mut problems = Vec::new();
-        let is_comparable = |column: &places::SearchedColumn| {
+        let is_comparable = |column: &targets::SearchedColumn| {
             let (identifier, mut values) = (
                 self.person.identifiers.get(column.role.identifier),
                 self.person.values(column.role.identifier).peekable(),
@@ -499,10 +518,10 @@ impl Erasure<'_> {
             }
         };
 
-        if let Some(column) = place
+        if let Some(column) = target
             .columns()
             .next()
-            .filter(|_| place.sink.is_some() && !place.columns().any(is_comparable))
+            .filter(|_| target.sink.is_some() && !target.columns().any(is_comparable))
         {
             let key = self
                 .person
@@ -513,7 +532,7 @@ impl Erasure<'_> {
                 .push(format!("no row contains the person's `{key}` in the form that `{}` has; erase them by this field, too", column.name));
         }
 
-        let has_key = place.columns().any(|column| {
+        let has_key = target.columns().any(|column| {
             let is_key = column.role.identifier != SUBJECT && column.role.mentioned_by.is_none();
             is_key
                 && self
@@ -521,10 +540,10 @@ impl Erasure<'_> {
                     .values(column.role.identifier)
                     .any(|known| column.form.keyed.starts_with(&known.keyed))
         });
-        let is_open = place.report.kind == PlaceKind::Output
+        let is_open = target.report.kind == ErasureTargetKind::Output
             && found.own() + found.shared_rows == 0
             && !has_key;
-        if let Some(column) = place
+        if let Some(column) = target
             .columns()
             .find(|column| is_open && column.needs_spelling && column.role.identifier == SUBJECT)
         {
@@ -537,30 +556,37 @@ impl Erasure<'_> {
         problems
     }
 
-    /// `waits_for` is a place that was not reached, and that only the person's keys lead to.
-    fn remove(&self, place: &mut Place<'_>, waits_for: Option<&str>) -> Result<(), EngineError> {
+    /// `waits_for` is a target that was not reached, and that only the person's keys lead to.
+    fn remove(
+        &self,
+        target: &mut ErasureTarget<'_>,
+        waits_for: Option<&str>,
+    ) -> Result<(), EngineError> {
         // The log of a table can know the values of files that are gone.
-        let may_have = place.report.found.own() > 0
-            || place.location.format.is_versioned() && place.columns().next().is_some();
-        if place.report.kind == PlaceKind::Source || place.location.only_appends() || !may_have {
+        let may_have = target.report.found.own() > 0
+            || target.location.format.is_versioned() && target.columns().next().is_some();
+        if target.report.kind == ErasureTargetKind::Source
+            || target.location.only_appends()
+            || !may_have
+        {
             return Ok(());
         }
 
         if let Some(other) =
-            waits_for.filter(|_| place.identifiers().len() > 1 && place.report.found.own() > 0)
+            waits_for.filter(|_| target.identifiers().len() > 1 && target.report.found.own() > 0)
         {
             let why = format!(
                 "its rows stay, because they tell the keys for `{other}`; erase again when that works, or add `--keep-going`"
             );
-            place.report.problems.push(why);
+            target.report.problems.push(why);
             return Ok(());
         }
         if self.request.is_preview {
             return Ok(());
         }
 
-        let own = readers(self.pipelines, place);
-        let readers = [own.clone(), readers(&self.request.other_readers, place)].concat();
+        let own = readers(self.pipelines, target);
+        let readers = [own.clone(), readers(&self.request.other_readers, target)].concat();
         let check = || {
             own.iter()
                 .try_for_each(|reader| rewrites::check_has_read(reader, self.options))
@@ -570,15 +596,15 @@ impl Erasure<'_> {
             .first()
             .map_or("", |pipeline| &pipeline.environment);
 
-        let tracked = if place.report.found.rows > 0 {
+        let tracked = if target.report.found.rows > 0 {
             readers.as_slice()
         } else {
             &[]
         };
         let (found, _) = rewrites::track(tracked, environment, self.options, || {
-            self.sift(place, &|store, sieve| store.erase(sieve, &check))
+            self.match_rows(target, &|store, matcher| store.erase(matcher, &check))
         })?;
-        place.report.removed = found.own();
+        target.report.removed = found.own();
         Ok(())
     }
 
@@ -593,15 +619,15 @@ impl Erasure<'_> {
     }
 }
 
-fn readers(pipelines: &[Pipeline], place: &Place<'_>) -> Vec<DownstreamSource> {
-    let partition = place.sink.map_or(&[][..], |sink| &sink.partition);
+fn readers(pipelines: &[Pipeline], target: &ErasureTarget<'_>) -> Vec<DownstreamSource> {
+    let partition = target.sink.map_or(&[][..], |sink| &sink.partition);
     let mut readers = Vec::new();
     for pipeline in pipelines
         .iter()
         .filter(|pipeline| pipeline.interval.is_none())
     {
         for node in &pipeline.nodes {
-            if matches!(&node.kind, NodeKind::Source(source) if !source.previous && reads(&source.location.path, &place.location, partition))
+            if matches!(&node.kind, NodeKind::Source(source) if !source.previous && reads(&source.location.path, &target.location, partition))
             {
                 readers.push(DownstreamSource {
                     pipeline: pipeline.clone(),

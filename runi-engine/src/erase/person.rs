@@ -1,8 +1,8 @@
 //! The values that name a person, and what masks make of them. They exist only in memory.
 
-use super::datasets::Keyed;
-use super::places::SearchedColumn;
-use super::roles::Identifier;
+use super::datasets::KeyedMask;
+use super::roles::SubjectIdentifier;
+use super::targets::SearchedColumn;
 use crate::error::EngineError;
 use crate::mask::{MaskKey, MaskKeys, MaskPlan};
 use crate::run::RunOptions;
@@ -18,21 +18,21 @@ use std::sync::Arc;
 
 /// A value of an identifier, after these masks.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct Known {
+pub(super) struct KnownIdentifier {
     pub(super) identifier: usize,
-    pub(super) keyed: Vec<Keyed>,
+    pub(super) keyed: Vec<KeyedMask>,
     pub(super) text: String,
 }
 
-pub(super) struct Person<'a> {
-    pub(super) identifiers: &'a [Identifier],
-    pub(super) known: HashSet<Known>,
+pub(super) struct DataSubject<'a> {
+    pub(super) identifiers: &'a [SubjectIdentifier],
+    pub(super) known: HashSet<KnownIdentifier>,
     /// The known keys that are also in rows of somebody else, such as the number of an order that has changed hands.
-    pub(super) doubtful: HashSet<Known>,
+    pub(super) doubtful: HashSet<KnownIdentifier>,
 }
 
-impl Person<'_> {
-    pub(super) fn values(&self, identifier: usize) -> impl Iterator<Item = &Known> {
+impl DataSubject<'_> {
+    pub(super) fn values(&self, identifier: usize) -> impl Iterator<Item = &KnownIdentifier> {
         self.known
             .iter()
             .filter(move |known| known.identifier == identifier)
@@ -46,9 +46,9 @@ impl Person<'_> {
         &self,
         column: &SearchedColumn,
         options: &RunOptions,
-    ) -> Result<HashMap<String, Vec<Known>>, EngineError> {
-        let mut texts: HashMap<String, Vec<Known>> = HashMap::new();
-        let masks: HashSet<&Vec<Keyed>> = self
+    ) -> Result<HashMap<String, Vec<KnownIdentifier>>, EngineError> {
+        let mut texts: HashMap<String, Vec<KnownIdentifier>> = HashMap::new();
+        let masks: HashSet<&Vec<KeyedMask>> = self
             .values(column.role.identifier)
             .map(|known| &known.keyed)
             .collect();
@@ -69,7 +69,7 @@ impl Person<'_> {
             let known = self
                 .values(column.role.identifier)
                 .filter(|known| known.keyed == *done);
-            let (origins, mut values): (Vec<&Known>, Vec<String>) = known
+            let (origins, mut values): (Vec<&KnownIdentifier>, Vec<String>) = known
                 .flat_map(|known| {
                     spelled(&known.text)
                         .into_iter()
@@ -105,7 +105,7 @@ fn spellings(text: &str) -> impl Iterator<Item = String> {
 /// Masks texts in the same way as a sink.
 fn hashed(
     texts: &[String],
-    keyed: &Keyed,
+    keyed: &KeyedMask,
     options: &RunOptions,
 ) -> Result<Vec<String>, EngineError> {
     let keys = MaskKeys {
@@ -124,7 +124,7 @@ fn hashed(
 
     let values: ArrayRef = Arc::new(StringViewArray::from_iter_values(texts));
     let batch = RecordBatch::try_from_iter([(&name, values)])
-        .map_err(EngineError::engine("cannot mask a value"))?;
+        .map_err(EngineError::context("cannot mask a value"))?;
     let plan = MaskPlan::compile(
         "",
         &[SinkColumn {

@@ -1,7 +1,7 @@
 //! What an erasure has found and done. Nothing here has a value that names the person.
 
 use crate::error::EngineError;
-use runi_io::connector::Found;
+use runi_io::connector::ErasureMatches;
 use serde::Serialize;
 use std::io::Write;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::path::Path;
 const LOG: &str = "erasures.jsonl";
 
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct ErasureReport {
     /// A UUID of version 7.
     pub id: String,
     /// RFC 3339, UTC.
@@ -22,8 +22,9 @@ pub struct Report {
     pub is_preview: bool,
     /// The keys by which further rows were searched, as `Contract.field`.
     pub keys: Vec<String>,
-    pub places: Vec<PlaceReport>,
-    /// The problems that belong to no single place.
+    #[serde(rename = "places")]
+    pub targets: Vec<ErasureTargetReport>,
+    /// The problems that belong to no single target.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_reached: Vec<String>,
     /// Where else the person may be, as phrases.
@@ -32,7 +33,7 @@ pub struct Report {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum PlaceKind {
+pub enum ErasureTargetKind {
     Output,
     Quarantine,
     /// No scenario writes it, so it is only searched.
@@ -40,11 +41,11 @@ pub enum PlaceKind {
 }
 
 #[derive(Debug, Serialize)]
-pub struct PlaceReport {
-    pub kind: PlaceKind,
+pub struct ErasureTargetReport {
+    pub kind: ErasureTargetKind,
     /// A `*` stands for all intervals or runs.
     pub path: String,
-    pub found: Found,
+    pub found: ErasureMatches,
     /// The rows that were removed, including old ones.
     pub removed: u64,
     /// Why something about the person may remain, each with what to do.
@@ -52,12 +53,12 @@ pub struct PlaceReport {
     pub notes: Vec<String>,
 }
 
-impl PlaceReport {
-    pub(super) fn new(kind: PlaceKind, path: &str) -> Self {
+impl ErasureTargetReport {
+    pub(super) fn new(kind: ErasureTargetKind, path: &str) -> Self {
         Self {
             kind,
             path: path.to_owned(),
-            found: Found::default(),
+            found: ErasureMatches::default(),
             removed: 0,
             problems: Vec::new(),
             notes: Vec::new(),
@@ -65,11 +66,11 @@ impl PlaceReport {
     }
 }
 
-impl Report {
-    /// Whether every place was reached.
+impl ErasureReport {
+    /// Whether every target was reached.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.not_reached.is_empty() && self.places.iter().all(|place| place.problems.is_empty())
+        self.not_reached.is_empty() && self.targets.iter().all(|target| target.problems.is_empty())
     }
 
     /// Adds the report to `.runi/erasures.jsonl`.
@@ -79,7 +80,7 @@ impl Report {
     pub fn record(&self, root: &Path) -> Result<(), EngineError> {
         let path = runi_state::writable_path(root, LOG)?;
         let line = serde_json::to_string(self)
-            .map_err(EngineError::engine("cannot record the erasure"))?
+            .map_err(EngineError::context("cannot record the erasure"))?
             + "\n";
         let file = std::fs::OpenOptions::new()
             .create(true)

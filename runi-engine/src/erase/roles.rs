@@ -3,10 +3,10 @@
 //! The field of the subject is the first identifier. The keys of the person's rows are further ones, and so are those of rows that refer to
 //! them. In case of doubt, a column only mentions the person: its rows are reported, but stay.
 
-use super::Request;
-use super::datasets::{DatasetColumn, Datasets};
+use super::ErasureRequest;
+use super::datasets::{ErasureColumn, ErasureDatasets};
 use super::flow::ColumnId;
-use runi_model::contract::{Contract, Field, Reference};
+use runi_model::contract::{Contract, Field, ForeignKey};
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ pub(super) const SUBJECT: usize = 0;
 
 /// A field whose values name the person, or one of their rows.
 #[derive(Debug)]
-pub(super) struct Identifier {
+pub(super) struct SubjectIdentifier {
     /// `Contract.field`.
     pub(super) name: String,
     pub(super) ty: DataType,
@@ -26,17 +26,17 @@ pub(super) struct Identifier {
 
 /// What a column has to do with the person.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Role {
+pub(super) struct SubjectRole {
     pub(super) identifier: usize,
     /// The contract whose rows only mention the person. `None` if they are the person's own.
     pub(super) mentioned_by: Option<String>,
 }
 
 #[derive(Debug)]
-pub(super) struct Roles<'a> {
-    pub(super) datasets: Datasets<'a>,
-    pub(super) identifiers: Vec<Identifier>,
-    roles: BTreeMap<ColumnId, Role>,
+pub(super) struct SubjectRoles<'a> {
+    pub(super) datasets: ErasureDatasets<'a>,
+    pub(super) identifiers: Vec<SubjectIdentifier>,
+    roles: BTreeMap<ColumnId, SubjectRole>,
     /// The columns whose texts become an identifier only when they are cleaned.
     pub(super) untidy: BTreeSet<ColumnId>,
     /// The columns with data of other people, by the contract of these.
@@ -45,12 +45,12 @@ pub(super) struct Roles<'a> {
     pub(super) joined: Option<String>,
 }
 
-impl<'a> Roles<'a> {
+impl<'a> SubjectRoles<'a> {
     pub(super) fn new(
-        datasets: Datasets<'a>,
+        datasets: ErasureDatasets<'a>,
         contract: &'a Contract,
         field: &Field,
-        request: &Request,
+        request: &ErasureRequest,
     ) -> Self {
         let contracts = datasets.contracts();
         let joined = Some(request.contract.clone()).filter(|name| !request.with.contains(name));
@@ -102,7 +102,7 @@ impl<'a> Roles<'a> {
             .filter_map(|name| contracts.get(name))
             .for_each(|owner| roles.add_keys(owner, 1));
 
-        let mut open: Vec<(&Contract, &Reference)> = contracts
+        let mut open: Vec<(&Contract, &ForeignKey)> = contracts
             .values()
             .flat_map(|from| {
                 from.references
@@ -138,7 +138,7 @@ impl<'a> Roles<'a> {
             roles.spread(
                 contract,
                 field,
-                &Role {
+                &SubjectRole {
                     identifier,
                     mentioned_by: Some(contract.clone()),
                 },
@@ -149,12 +149,12 @@ impl<'a> Roles<'a> {
         roles
     }
 
-    pub(super) fn role(&self, column: &ColumnId) -> Option<&Role> {
+    pub(super) fn role(&self, column: &ColumnId) -> Option<&SubjectRole> {
         self.roles.get(column)
     }
 
     /// The role that all origins of a copied column have.
-    pub(super) fn inherited(&self, column: &DatasetColumn) -> Option<&Role> {
+    pub(super) fn inherited(&self, column: &ErasureColumn) -> Option<&SubjectRole> {
         let mut origins = column.flow.origins.iter().map(|origin| self.role(origin));
         let first = origins.next()??;
         (!column.flow.is_computed && origins.all(|role| role == Some(first))).then_some(first)
@@ -196,11 +196,11 @@ impl<'a> Roles<'a> {
             .as_ref()
             .map(|(format, _)| format.as_str());
         let is_email = [field.sensitivity.pii.as_deref(), format].contains(&Some("email"));
-        let role = Role {
+        let role = SubjectRole {
             identifier: self.identifiers.len(),
             mentioned_by: None,
         };
-        self.identifiers.push(Identifier {
+        self.identifiers.push(SubjectIdentifier {
             name: format!("{}.{}", contract.name, field.name),
             ty: field.ty.clone(),
             is_email,
@@ -210,7 +210,7 @@ impl<'a> Roles<'a> {
     }
 
     /// Gives a role to a field, to the columns that it is copied from, and to all copies of these.
-    fn spread(&mut self, contract: &str, field: &str, role: &Role) {
+    fn spread(&mut self, contract: &str, field: &str, role: &SubjectRole) {
         let mut upstream = self.datasets.of_field(contract, field);
         while let Some(id) = upstream.pop() {
             let Some(column) = self
@@ -248,7 +248,7 @@ impl<'a> Roles<'a> {
     fn may_be_of_others(
         &self,
         from: &Contract,
-        by: &Reference,
+        by: &ForeignKey,
         contracts: &BTreeMap<&str, &Contract>,
         owners: &BTreeSet<&str>,
     ) -> bool {
@@ -290,7 +290,7 @@ impl<'a> Roles<'a> {
     }
 
     /// Finds the sources about other people, because a join can put their data beside that of the person.
-    fn find_others(&mut self, request: &Request) {
+    fn find_others(&mut self, request: &ErasureRequest) {
         let own = self.with_own_rows();
         for (at, dataset) in self
             .datasets
@@ -326,8 +326,8 @@ impl<'a> Roles<'a> {
 }
 
 /// The role of a column that identifies the subject's own rows, as opposed to a mention.
-fn own_role(identifier: usize) -> Role {
-    Role {
+fn own_role(identifier: usize) -> SubjectRole {
+    SubjectRole {
         identifier,
         mentioned_by: None,
     }

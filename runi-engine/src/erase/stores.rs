@@ -1,8 +1,8 @@
-//! Searches a place, and removes rows from it. Files are written again here; tables do it themselves.
+//! Searches a target, and removes rows from it. Files are written again here; tables do it themselves.
 
-use super::places::Place;
-use super::report::PlaceKind;
-use super::sieve::Sieve;
+use super::matcher::SubjectMatcher;
+use super::report::ErasureTargetKind;
+use super::targets::ErasureTarget;
 use crate::error::EngineError;
 use crate::quarantine;
 use crate::run::{RunOptions, written_schema};
@@ -11,45 +11,47 @@ use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
 use runi_io::StorageError;
 use runi_io::commit::publish;
-use runi_io::connector::{Eraser, ErasureFilter, ErasureSpec, Found, contract_of, read_all};
-use runi_io::sink::{Batch, SinkSpec};
-use runi_io::source::{Decoded, SourceSpec, WARN_ABOUT_DRIFT};
+use runi_io::connector::{
+    Eraser, ErasureFilter, ErasureMatches, ErasureSpec, contract_of, read_all,
+};
+use runi_io::sink::{BatchIdentity, SinkSpec};
+use runi_io::source::{DecodedBatch, SourceSpec, WARN_ABOUT_DRIFT};
 use runi_model::contract::{Contract, DriftPolicy, OnFail};
 use runi_model::glob::is_glob;
-use runi_model::ir::{Format, Location, SinkNode, WriteMode};
+use runi_model::ir::{DataLocation, SinkNode, StorageFormat, WriteMode};
 use std::collections::BTreeSet;
 
-/// One file, directory of partitions, or table of a place.
-pub(super) struct Store<'a> {
-    place: &'a Place<'a>,
-    location: Location,
+/// One file, directory of partitions, or table of a target.
+pub(super) struct ErasureStore<'a> {
+    target: &'a ErasureTarget<'a>,
+    location: DataLocation,
     options: &'a RunOptions,
 }
 
-impl<'a> Store<'a> {
-    /// A place has one for each interval if its path has the interval.
+impl<'a> ErasureStore<'a> {
+    /// A target has one for each interval if its path has the interval.
     pub(super) fn all(
-        place: &'a Place<'a>,
+        target: &'a ErasureTarget<'a>,
         options: &'a RunOptions,
     ) -> Result<Vec<Self>, EngineError> {
-        let is_source = place.report.kind == PlaceKind::Source;
+        let is_source = target.report.kind == ErasureTargetKind::Source;
         let location = if is_source {
-            place.location.clone()
+            target.location.clone()
         } else {
-            options.connectors.written(&place.location)
+            options.connectors.written(&target.location)
         };
-        // What such a connector reads need not be what it has got. The report says that the place was not reached.
+        // What such a connector reads need not be what it has got. The report says that the target was not reached.
         if !is_source && location.plugin_connector().is_some() {
             return Ok(Vec::new());
         }
 
         let whole = Self {
-            place,
+            target,
             location,
             options,
         };
-        if place.sink.is_some_and(SinkNode::adds_files) {
-            let files = Location {
+        if target.sink.is_some_and(SinkNode::adds_files) {
+            let files = DataLocation {
                 path: format!("{}/part-*", whole.location.path.trim_end_matches('/')),
                 ..whole.location.clone()
             };
@@ -57,8 +59,8 @@ impl<'a> Store<'a> {
             return Ok(names
                 .into_iter()
                 .map(|path| Self {
-                    place,
-                    location: Location {
+                    target,
+                    location: DataLocation {
                         path,
                         ..files.clone()
                     },
@@ -73,7 +75,9 @@ impl<'a> Store<'a> {
         let path = whole.location.path.trim_end_matches('/');
         let files = match whole.location.format {
             // Only the names matter. A Parquet source would reject the files of a Delta table.
-            Format::Delta => Location::new(format!("{path}/**/*.parquet"), Format::Arrow),
+            StorageFormat::Delta => {
+                DataLocation::new(format!("{path}/**/*.parquet"), StorageFormat::Arrow)
+            }
             _ => whole.files(),
         };
         let depth = path.trim_start_matches("./").split('/').count();
@@ -86,8 +90,8 @@ impl<'a> Store<'a> {
         Ok(paths
             .into_iter()
             .map(|path| Self {
-                place,
-                location: Location {
+                target,
+                location: DataLocation {
                     path,
                     ..whole.location.clone()
                 },
@@ -96,8 +100,11 @@ impl<'a> Store<'a> {
             .collect())
     }
 
-    pub(super) fn search(&self, sieve: &mut Sieve) -> Result<Found, EngineError> {
-        let contract = match self.place.contract {
+    pub(super) fn search(
+        &self,
+        matcher: &mut SubjectMatcher,
+    ) -> Result<ErasureMatches, EngineError> {
+        let contract = match self.target.contract {
             Some(contract) => {
                 let mut contract = contract.clone();
                 contract
@@ -107,23 +114,23 @@ impl<'a> Store<'a> {
                 contract
             }
             None => match self.eraser()? {
-                Some(eraser) => return Ok(eraser.search(&self.spec(&|| Ok(())), sieve)?),
+                Some(eraser) => return Ok(eraser.search(&self.spec(&|| Ok(())), matcher)?),
                 None => contract_of("erase", &*self.schema()?),
             },
         };
 
-        let mut found = Found::default();
+        let mut found = ErasureMatches::default();
         self.read(
             &Contract {
                 drift: WARN_ABOUT_DRIFT,
                 ..contract
             },
             &mut |decoded| {
-                found.count(sieve.sift(&decoded.rows.batch)?);
+                found.count(matcher.match_rows(&decoded.rows.batch)?);
                 found.rows += decoded
                     .malformed
                     .iter()
-                    .filter(|record| sieve.has_address(&record.raw))
+                    .filter(|record| matcher.has_address(&record.raw))
                     .count() as u64;
                 Ok(())
             },
@@ -134,13 +141,13 @@ impl<'a> Store<'a> {
     /// `check` is called when no run can write to a Delta table any more.
     pub(super) fn erase(
         &self,
-        sieve: &mut Sieve,
+        matcher: &mut SubjectMatcher,
         check: &dyn Fn() -> Result<(), EngineError>,
-    ) -> Result<Found, EngineError> {
+    ) -> Result<ErasureMatches, EngineError> {
         match self.eraser()? {
-            Some(eraser) => Ok(eraser.erase(&self.spec(&|| Ok(check()?)), sieve)?),
-            None if self.search(sieve)?.rows == 0 => Ok(Found::default()),
-            None => self.rewrite(sieve),
+            Some(eraser) => Ok(eraser.erase(&self.spec(&|| Ok(check()?)), matcher)?),
+            None if self.search(matcher)?.rows == 0 => Ok(ErasureMatches::default()),
+            None => self.rewrite(matcher),
         }
     }
 
@@ -161,9 +168,9 @@ impl<'a> Store<'a> {
     }
 
     /// The files that Runi has written.
-    fn files(&self) -> Location {
-        match self.place.sink.filter(|sink| !sink.partition.is_empty()) {
-            Some(_) => Location {
+    fn files(&self) -> DataLocation {
+        match self.target.sink.filter(|sink| !sink.partition.is_empty()) {
+            Some(_) => DataLocation {
                 path: format!(
                     "{}/**/part-runi.*",
                     self.location.path.trim_end_matches('/')
@@ -176,9 +183,9 @@ impl<'a> Store<'a> {
 
     fn schema(&self) -> Result<SchemaRef, EngineError> {
         let output = self
-            .place
+            .target
             .sink
-            .filter(|_| self.place.report.kind == PlaceKind::Output);
+            .filter(|_| self.target.report.kind == ErasureTargetKind::Output);
         output.map_or_else(
             || quarantine::schema_for(&self.location.format),
             |sink| Ok(written_schema(sink)),
@@ -188,17 +195,20 @@ impl<'a> Store<'a> {
     fn read(
         &self,
         contract: &Contract,
-        each: &mut dyn FnMut(Decoded) -> Result<(), EngineError>,
+        each: &mut dyn FnMut(DecodedBatch) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
-        let (files, is_source) = (self.files(), self.place.report.kind == PlaceKind::Source);
-        let mut checked = |decoded: Decoded| {
+        let (files, is_source) = (
+            self.files(),
+            self.target.report.kind == ErasureTargetKind::Source,
+        );
+        let mut checked = |decoded: DecodedBatch| {
             // Others write to a topic, too, and it is never written again.
             if !is_source
                 && !self.location.only_appends()
                 && (!decoded.malformed.is_empty() || !decoded.failures.is_empty())
             {
                 let why = "it has records that its sink would not write; run its scenario again, or delete it".to_owned();
-                return Err(EngineError::engine(format!(
+                return Err(EngineError::context(format!(
                     "cannot read `{}`",
                     self.location.path
                 ))(why));
@@ -215,7 +225,7 @@ impl<'a> Store<'a> {
     }
 
     /// Writes a file, or all partitions, again.
-    fn rewrite(&self, sieve: &mut Sieve) -> Result<Found, EngineError> {
+    fn rewrite(&self, matcher: &mut SubjectMatcher) -> Result<ErasureMatches, EngineError> {
         let RunOptions {
             root,
             connectors,
@@ -239,7 +249,7 @@ impl<'a> Store<'a> {
         };
 
         let default = quarantine::default_sink(self.location.clone());
-        let sink: &SinkNode = self.place.sink.unwrap_or(&default);
+        let sink: &SinkNode = self.target.sink.unwrap_or(&default);
         let spec = SinkSpec::of(sink, schema, root, &id, interrupt);
         let spec = SinkSpec {
             location: &self.location,
@@ -248,14 +258,17 @@ impl<'a> Store<'a> {
             ..spec
         };
 
-        // The claim comes first, so that no run publishes between reading and writing.
+        // The lock comes first, so that no run publishes between reading and writing.
         let mut output = connectors.get(&self.location)?.write(&spec)?;
-        let mut found = Found::default();
+        let mut found = ErasureMatches::default();
         self.read(&contract, &mut |decoded| {
-            let others = BooleanArray::new(!&found.count(sieve.sift(&decoded.rows.batch)?), None);
+            let others = BooleanArray::new(
+                !&found.count(matcher.match_rows(&decoded.rows.batch)?),
+                None,
+            );
             Ok(output.write(
                 &filter_record_batch(&decoded.rows.batch, &others)
-                    .map_err(EngineError::engine("cannot remove rows"))?,
+                    .map_err(EngineError::context("cannot remove rows"))?,
             )?)
         })?;
         if found.rows == 0 {
@@ -266,7 +279,7 @@ impl<'a> Store<'a> {
             root,
             connectors,
             vec![(sink.name.clone(), output.finish()?)],
-            &Batch::default(),
+            &BatchIdentity::default(),
             None,
         )?;
         journal.remove();

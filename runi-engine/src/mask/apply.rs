@@ -28,7 +28,7 @@ pub(super) fn hash(array: &ArrayRef, function: &KeyedHash) -> Result<ArrayRef, E
     // 64-bit offsets, because a hash is longer than most values: the hashes of a batch may be too large for 32-bit offsets.
     let offsets = OffsetBuffer::new(ends.into());
     let text = LargeStringArray::try_new(offsets, Buffer::from_vec(digests), array.logical_nulls())
-        .map_err(EngineError::engine("cannot mask a column"))?;
+        .map_err(EngineError::context("cannot mask a column"))?;
     Ok(Arc::new(text))
 }
 
@@ -62,7 +62,7 @@ pub(super) fn redact(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, Engine
             .add_buffer(Buffer::from_vec(vec![0_u128; (rows * width).div_ceil(16)]))
             .build()
             .map(make_array)
-            .map_err(EngineError::engine("cannot mask a column"))
+            .map_err(EngineError::context("cannot mask a column"))
     };
 
     let texts = |text: &str| -> StringViewArray {
@@ -91,7 +91,7 @@ pub(super) fn redact(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, Engine
                 new_empty_array(item.data_type()),
                 nulls,
             )
-            .map_err(EngineError::engine("cannot mask a column"))?,
+            .map_err(EngineError::context("cannot mask a column"))?,
         ),
         _ => match ty.primitive_width() {
             Some(width) => zeros(width, ty, nulls)?,

@@ -88,7 +88,7 @@ impl FieldCipher {
         let mut nonces = vec![[0; NONCE_LEN]; array.len()];
         if self.key.has_random_nonces {
             // One call, because each takes longer than the encryption of a value.
-            getrandom::fill(nonces.as_flattened_mut()).map_err(EngineError::engine(
+            getrandom::fill(nonces.as_flattened_mut()).map_err(EngineError::context(
                 "cannot get random numbers from the system",
             ))?;
         }
@@ -110,7 +110,7 @@ impl FieldCipher {
             _ => out.append_null(),
         })?;
 
-        result.map_err(EngineError::engine("cannot encrypt a value"))?;
+        result.map_err(EngineError::context("cannot encrypt a value"))?;
         Ok(Arc::new(out.finish()))
     }
 
@@ -144,7 +144,7 @@ fn associated_data(contract: &str, field: &str) -> Vec<u8> {
 
 /// Why a value cannot be decrypted. The message continues the sentence after the place of the value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
+pub enum DecryptError {
     /// It does not have the form of an encrypted value.
     #[error("is not an encrypted value")]
     NotEncrypted,
@@ -165,26 +165,26 @@ pub fn decrypt(
     contract: &str,
     field: &str,
     value: &str,
-) -> Result<String, Unreadable> {
+) -> Result<String, DecryptError> {
     let (id, sealed) = value
         .strip_prefix(VERSION)
         .and_then(|rest| rest.strip_prefix('.')?.split_once('.'))
-        .ok_or(Unreadable::NotEncrypted)?;
+        .ok_or(DecryptError::NotEncrypted)?;
     let mut sealed = URL_SAFE_NO_PAD
         .decode(sealed)
-        .map_err(|_| Unreadable::Changed)?;
+        .map_err(|_| DecryptError::Changed)?;
 
     let key = keys
         .iter()
         .find(|key| key.id == id)
-        .ok_or_else(|| Unreadable::UnknownKey(id.to_owned()))?;
+        .ok_or_else(|| DecryptError::UnknownKey(id.to_owned()))?;
 
     let (nonce, rest) = sealed
         .split_first_chunk_mut::<NONCE_LEN>()
-        .ok_or(Unreadable::Changed)?;
+        .ok_or(DecryptError::Changed)?;
     let (text, tag) = rest
         .split_last_chunk_mut::<TAG_LEN>()
-        .ok_or(Unreadable::Changed)?;
+        .ok_or(DecryptError::Changed)?;
     let data = associated_data(contract, field);
     let opened = key.cipher.decrypt_inout_detached(
         &Nonce::from(*nonce),
@@ -192,11 +192,11 @@ pub fn decrypt(
         (&mut *text).into(),
         &Tag::from(*tag),
     );
-    opened.map_err(|_| Unreadable::Changed)?;
+    opened.map_err(|_| DecryptError::Changed)?;
 
     let end = text
         .iter()
         .rposition(|byte| *byte == END_OF_TEXT)
-        .ok_or(Unreadable::Changed)?;
-    String::from_utf8(text[..end].to_vec()).map_err(|_| Unreadable::Changed)
+        .ok_or(DecryptError::Changed)?;
+    String::from_utf8(text[..end].to_vec()).map_err(|_| DecryptError::Changed)
 }

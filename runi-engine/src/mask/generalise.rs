@@ -20,7 +20,7 @@ pub(super) enum Generalisation {
     Multiple(i128),
     FloatMultiple(FloatStep),
     /// Round down to the start of a year, month, day or hour.
-    Period(Period),
+    Period(TruncationPeriod),
     /// Keep this number of characters.
     Prefix(usize),
 }
@@ -34,7 +34,7 @@ pub(super) struct FloatStep {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Period {
+pub(super) enum TruncationPeriod {
     Year,
     Month,
     Day,
@@ -54,10 +54,10 @@ impl Generalisation {
             DataType::Decimal128(_, scale) => multiple(i32::from(*scale)),
             ty if ty.is_integer() => multiple(0),
             DataType::Date32 | DataType::Timestamp(_, _) => Some(Self::Period(match to {
-                "year" => Period::Year,
-                "month" => Period::Month,
-                "day" => Period::Day,
-                "hour" if !matches!(ty, DataType::Date32) => Period::Hour,
+                "year" => TruncationPeriod::Year,
+                "month" => TruncationPeriod::Month,
+                "day" => TruncationPeriod::Day,
+                "hour" if !matches!(ty, DataType::Date32) => TruncationPeriod::Hour,
                 _ => return None,
             })),
             DataType::Utf8View => to.parse().ok().map(Self::Prefix),
@@ -105,7 +105,7 @@ impl Generalisation {
             }
             (_, other) => {
                 let message = format!("the mask `generalise` does not support the type {other}");
-                return Err(EngineError::Engine {
+                return Err(EngineError::Other {
                     context: "cannot mask a column".to_owned(),
                     message,
                 });
@@ -142,7 +142,7 @@ where
     Arc::new(floored.with_data_type(array.data_type().clone()))
 }
 
-fn floor_dates(array: &ArrayRef, period: Period) -> ArrayRef {
+fn floor_dates(array: &ArrayRef, period: TruncationPeriod) -> ArrayRef {
     Arc::new(
         array
             .as_primitive::<Date32Type>()
@@ -154,7 +154,7 @@ fn floor_dates(array: &ArrayRef, period: Period) -> ArrayRef {
 }
 
 /// Rounds timestamps in the time zone of the column.
-fn floor_timestamps<T: ArrowTimestampType>(array: &ArrayRef, period: Period) -> ArrayRef {
+fn floor_timestamps<T: ArrowTimestampType>(array: &ArrayRef, period: TruncationPeriod) -> ArrayRef {
     let array = array.as_primitive::<T>();
     let zone = array.timezone().and_then(|zone| zone.parse::<Tz>().ok());
     let floored = array.unary_opt::<_, T>(|value| match zone {
@@ -188,7 +188,7 @@ fn after_skipped(zone: Tz, skipped: NaiveDateTime) -> Option<NaiveDateTime> {
     Some(after)
 }
 
-impl Period {
+impl TruncationPeriod {
     fn floor(self, at: NaiveDateTime) -> Option<NaiveDateTime> {
         let day = at.date();
         let midnight = |day: chrono::NaiveDate| day.and_time(NaiveTime::MIN);

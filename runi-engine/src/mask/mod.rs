@@ -23,7 +23,7 @@ mod keyed;
 pub(crate) mod keys;
 mod plan;
 
-pub use encrypt::{EncryptionKey, Unreadable, decrypt};
+pub use encrypt::{DecryptError, EncryptionKey, decrypt};
 pub use keyed::MaskKey;
 pub(crate) use keyed::looks_masked;
 pub use keys::encryption_key;

@@ -37,10 +37,10 @@ struct MaskedColumn {
     /// The index of the column in the input.
     index: usize,
     ty: DataType,
-    action: Action,
+    action: MaskAction,
 }
 
-enum Action {
+enum MaskAction {
     Keep,
     Null,
     Redact,
@@ -72,13 +72,13 @@ impl MaskPlan {
             let action = action(contract, column, &ty, keys)?;
             let nullable = column.nullable || ty == DataType::Null;
 
-            if matches!(action, Action::Null) && !nullable {
+            if matches!(action, MaskAction::Null) && !nullable {
                 return Err(cannot_mask(
                     column,
                     "the mask `null` needs a nullable column",
                 ));
             }
-            if matches!(action, Action::Redact)
+            if matches!(action, MaskAction::Redact)
                 && matches!(ty, DataType::Struct(_) | DataType::Map(_, _))
                 && !is_json(&ty)
                 && !nullable
@@ -117,7 +117,7 @@ impl MaskPlan {
             .map(|column| column.apply(batch))
             .collect::<Result<Vec<_>, _>>()?;
         batch_of(self.schema(), columns, batch.num_rows())
-            .map_err(EngineError::engine("cannot mask rows"))
+            .map_err(EngineError::context("cannot mask rows"))
     }
 }
 
@@ -125,13 +125,15 @@ impl MaskedColumn {
     fn apply(&self, batch: &RecordBatch) -> Result<ArrayRef, EngineError> {
         let input = column_at(batch, self.index, "cannot mask rows")?;
         match &self.action {
-            Action::Keep => cast_to(input, &self.ty),
-            Action::Null => Ok(new_null_array(&self.ty, batch.num_rows())),
-            Action::Redact => redact(input, &self.ty),
-            Action::Keyed(function) => cast_to(&hash(input, function)?, &self.ty),
-            Action::Encrypt(cipher) => cipher.encrypt(input),
-            Action::Partial(keep) => cast_to(&hide_start(input, *keep)?, &self.ty),
-            Action::Generalise(generalisation) => generalisation.apply(&cast_to(input, &self.ty)?),
+            MaskAction::Keep => cast_to(input, &self.ty),
+            MaskAction::Null => Ok(new_null_array(&self.ty, batch.num_rows())),
+            MaskAction::Redact => redact(input, &self.ty),
+            MaskAction::Keyed(function) => cast_to(&hash(input, function)?, &self.ty),
+            MaskAction::Encrypt(cipher) => cipher.encrypt(input),
+            MaskAction::Partial(keep) => cast_to(&hide_start(input, *keep)?, &self.ty),
+            MaskAction::Generalise(generalisation) => {
+                generalisation.apply(&cast_to(input, &self.ty)?)
+            }
         }
     }
 }
@@ -141,9 +143,9 @@ fn action(
     column: &SinkColumn,
     ty: &DataType,
     keys: &MaskKeys,
-) -> Result<Action, EngineError> {
+) -> Result<MaskAction, EngineError> {
     let Some(mask) = &column.mask else {
-        return Ok(Action::Keep);
+        return Ok(MaskAction::Keep);
     };
     if mask.returns_text() && !column.ty.is_textual() {
         let message = format!(
@@ -184,13 +186,13 @@ fn action(
             None => make(key),
         };
         function
-            .map(Action::Keyed)
+            .map(MaskAction::Keyed)
             .ok_or_else(|| secret("the key cannot be used".to_owned()))
     };
 
     Ok(match mask {
-        Mask::Null => Action::Null,
-        Mask::Redact => Action::Redact,
+        Mask::Null => MaskAction::Null,
+        Mask::Redact => MaskAction::Redact,
         Mask::Hash => keyed(KeyedHash::hash)?,
         Mask::Tokenise => keyed(KeyedHash::token)?,
         Mask::Encrypt => {
@@ -198,11 +200,11 @@ fn action(
                 .encryption
                 .as_ref()
                 .ok_or_else(|| no_key("encryption_key"))?;
-            Action::Encrypt(Box::new(FieldCipher::new(key, contract, &column.name)))
+            MaskAction::Encrypt(Box::new(FieldCipher::new(key, contract, &column.name)))
         }
-        Mask::Partial { keep } => Action::Partial(*keep as usize),
+        Mask::Partial { keep } => MaskAction::Partial(*keep as usize),
         Mask::Generalise { to } => {
-            Action::Generalise(Generalisation::parse(to, ty).ok_or_else(|| {
+            MaskAction::Generalise(Generalisation::parse(to, ty).ok_or_else(|| {
                 cannot_mask(
                     column,
                     format!("`{to}` is not a valid `to` for the type {}", column.ty),
@@ -213,7 +215,7 @@ fn action(
 }
 
 fn cannot_mask(column: &SinkColumn, message: impl Into<String>) -> EngineError {
-    EngineError::Engine {
+    EngineError::Other {
         context: format!("cannot mask the column `{}`", column.name),
         message: message.into(),
     }
@@ -229,7 +231,7 @@ fn cast_to(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, EngineError> {
         ..CastOptions::default()
     };
     // The library's message contains the value, which may be sensitive.
-    cast_with_options(array, ty, &options).map_err(|_| EngineError::Engine {
+    cast_with_options(array, ty, &options).map_err(|_| EngineError::Other {
         context: format!(
             "cannot convert a column from {} to {}, its type in the sink",
             array.data_type(),

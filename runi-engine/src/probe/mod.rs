@@ -2,7 +2,7 @@
 //!
 //! A probe reads one source with the *new* contract and counts the rows that violate its rules. It writes nothing and ignores the policies.
 //! If there is an *old* contract, rows that it already rejects, by any of its rules, are counted separately. If the footers of Parquet and
-//! Delta files can answer a question, no rows are read ([`Method::Statistics`]). Otherwise, all remaining questions share one scan.
+//! Delta files can answer a question, no rows are read ([`ProbeMethod::Statistics`]). Otherwise, all remaining questions share one scan.
 
 mod scan;
 mod statistics;
@@ -10,10 +10,12 @@ mod statistics;
 use crate::error::EngineError;
 use runi_io::connector::Connectors;
 use runi_io::redaction::SourcePrivacy;
-use runi_io::source::{Drift, OpenSource, ReadOptions, SourceSpec, WARN_ABOUT_DRIFT};
+use runi_io::source::{OpenSource, ReadOptions, SchemaDrift, SourceSpec, WARN_ABOUT_DRIFT};
 use runi_model::contract::Contract;
-use runi_model::probe::{Answer, DataProbe, Difference, Probe, ProbeError, Question};
-use statistics::Footers;
+use runi_model::probe::{
+    DataProbe, ProbeError, ProbeQuery, ProbeResult, ProbeTarget, SchemaDifference,
+};
+use statistics::ParquetFooters;
 
 /// A [`DataProbe`] that reads sources through these connectors.
 #[derive(Debug)]
@@ -22,18 +24,18 @@ pub struct SourceProbe(pub Connectors);
 impl DataProbe for SourceProbe {
     fn ask(
         &self,
-        probe: &Probe<'_>,
-        questions: &[Question],
-    ) -> Result<Vec<Option<Answer>>, ProbeError> {
+        probe: &ProbeTarget<'_>,
+        questions: &[ProbeQuery],
+    ) -> Result<Vec<Option<ProbeResult>>, ProbeError> {
         ask(&self.0, probe, questions).map_err(|error| reason(probe, &error))
     }
 
-    fn differences(&self, probe: &Probe<'_>) -> Result<Vec<Difference>, ProbeError> {
+    fn differences(&self, probe: &ProbeTarget<'_>) -> Result<Vec<SchemaDifference>, ProbeError> {
         differences(&self.0, probe).map_err(|error| reason(probe, &error))
     }
 }
 
-fn reason(probe: &Probe<'_>, error: &EngineError) -> ProbeError {
+fn reason(probe: &ProbeTarget<'_>, error: &EngineError) -> ProbeError {
     ProbeError {
         code: error.code(),
         message: shown(probe, &error.to_string()),
@@ -41,7 +43,7 @@ fn reason(probe: &Probe<'_>, error: &EngineError) -> ProbeError {
 }
 
 /// A text without the sensitive values in paths.
-fn shown(probe: &Probe<'_>, text: &str) -> String {
+fn shown(probe: &ProbeTarget<'_>, text: &str) -> String {
     let mut privacy = SourcePrivacy::default();
     let sensitive: Vec<String> = probe
         .contract
@@ -59,7 +61,7 @@ fn shown(probe: &Probe<'_>, text: &str) -> String {
 /// When there is no file, or a file has another format.
 fn open(
     connectors: &Connectors,
-    probe: &Probe<'_>,
+    probe: &ProbeTarget<'_>,
     contract: &Contract,
 ) -> Result<OpenSource, EngineError> {
     let mut contract = contract.clone();
@@ -76,20 +78,23 @@ fn open(
 }
 
 /// Compares the new contract with the actual columns of the source.
-fn differences(connectors: &Connectors, probe: &Probe<'_>) -> Result<Vec<Difference>, EngineError> {
-    let difference = |drift: Drift| {
+fn differences(
+    connectors: &Connectors,
+    probe: &ProbeTarget<'_>,
+) -> Result<Vec<SchemaDifference>, EngineError> {
+    let difference = |drift: SchemaDrift| {
         let drift = drift.for_contract(probe.contract);
-        let column = if let Drift::InFile { drift, .. } = &drift {
+        let column = if let SchemaDrift::InFile { drift, .. } = &drift {
             drift
         } else {
             &drift
         };
-        let retyped = if let Drift::Retyped { field, .. } = column {
+        let retyped = if let SchemaDrift::Retyped { field, .. } = column {
             Some(field.clone())
         } else {
             None
         };
-        Difference {
+        SchemaDifference {
             message: shown(probe, &drift.to_string()),
             retyped,
             allowed: drift.is_allowed(probe.contract),
@@ -109,11 +114,11 @@ fn differences(connectors: &Connectors, probe: &Probe<'_>) -> Result<Vec<Differe
 /// When there is no file, a file cannot be read, or a rule cannot be compiled.
 fn ask(
     connectors: &Connectors,
-    probe: &Probe<'_>,
-    questions: &[Question],
-) -> Result<Vec<Option<Answer>>, EngineError> {
-    let footers = Footers::open(connectors, probe)?;
-    let from_footers = |question: &Question| {
+    probe: &ProbeTarget<'_>,
+    questions: &[ProbeQuery],
+) -> Result<Vec<Option<ProbeResult>>, EngineError> {
+    let footers = ParquetFooters::open(connectors, probe)?;
+    let from_footers = |question: &ProbeQuery| {
         let footers = footers.as_ref()?;
         let answer = footers.answer(probe.contract, question)?;
         // Footers cannot tell which rows the old contract already rejects. So they are only enough if it rejects no rows at all.
@@ -124,7 +129,7 @@ fn ask(
         is_enough.then_some(answer)
     };
 
-    let mut answers: Vec<Option<Answer>> = questions.iter().map(from_footers).collect();
+    let mut answers: Vec<Option<ProbeResult>> = questions.iter().map(from_footers).collect();
     let unanswered = questions
         .iter()
         .zip(&answers)
@@ -147,13 +152,13 @@ fn ask(
 }
 
 /// The names of the rules of a question, as in the quarantine.
-fn rule_names(question: &Question) -> Vec<String> {
+fn rule_names(question: &ProbeQuery) -> Vec<String> {
     match question {
-        Question::Nulls { column } => vec![format!("required:{column}")],
-        Question::NotConvertible { column, .. } => {
+        ProbeQuery::Nulls { column } => vec![format!("required:{column}")],
+        ProbeQuery::NotConvertible { column, .. } => {
             vec![format!("type:{column}"), format!("enum:{column}")]
         }
-        Question::Broken { rules } => rules
+        ProbeQuery::Broken { rules } => rules
             .iter()
             .map(|name| {
                 if name.field.is_empty() {
@@ -164,13 +169,13 @@ fn rule_names(question: &Question) -> Vec<String> {
             })
             .collect(),
         // The columns of a key are also required.
-        Question::Key { columns } => {
+        ProbeQuery::Key { columns } => {
             let parts = columns.iter().map(|column| format!("required:{column}"));
             std::iter::once(format!("key:{}", columns.join(",")))
                 .chain(parts)
                 .collect()
         }
-        Question::Duplicates { columns } => {
+        ProbeQuery::Duplicates { columns } => {
             let columns = columns.join(",");
             vec![format!("key:{columns}"), format!("unique:{columns}")]
         }

@@ -2,17 +2,17 @@
 
 use super::{open, shown};
 use crate::error::EngineError;
-use crate::rules::keys::{Duplicates, KeyCollector, Position};
-use crate::rules::{ContractRules, RuleInfo, RuleMask, Verdicts};
+use crate::rules::keys::{BatchPosition, DuplicateKeys, KeyCollector};
+use crate::rules::{ContractRules, RuleInfo, RuleMask, RuleVerdicts};
 use arrow::buffer::BooleanBuffer;
 use runi_io::connector::Connectors;
-use runi_io::rows::Rows;
-use runi_io::source::{Decoded, OpenSource, Piece, SourceReader};
+use runi_io::rows::RowBatch;
+use runi_io::source::{DecodedBatch, OpenSource, SourcePiece, SourceReader};
 use runi_io::temp::TempDirectory;
 use runi_model::contract::{Contract, OnFail};
-use runi_model::probe::{Answer, Probe};
-use runi_model::probe::{Method, Sample};
-use runi_model::sql::Bindings;
+use runi_model::probe::{ProbeMethod, ViolationSample};
+use runi_model::probe::{ProbeResult, ProbeTarget};
+use runi_model::sql::SqlBindings;
 use runi_sql::{DataFusionEngine, RunClock};
 use rustc_hash::FxHashSet;
 
@@ -27,25 +27,25 @@ struct QuestionCount {
     before: RuleMask,
     /// The rules of the question that fail the run.
     fatal: RuleMask,
-    answer: Answer,
+    answer: ProbeResult,
 }
 
 /// The source, checked with one of the two contracts.
 struct CheckedSource {
     reader: Box<dyn SourceReader>,
     rules: ContractRules,
-    keys: Vec<(usize, Duplicates)>,
+    keys: Vec<(usize, DuplicateKeys)>,
 }
 
 /// A batch of a piece with the violated rules of its rows.
-type CheckedBatch = (Decoded, Verdicts);
+type CheckedBatch = (DecodedBatch, RuleVerdicts);
 
 /// Counts, for each list of rule names, the rows that violate at least one of them. `None` if the contract does not have these rules.
 pub(super) fn scan(
     connectors: &Connectors,
-    probe: &Probe<'_>,
+    probe: &ProbeTarget<'_>,
     wanted: &[Vec<String>],
-) -> Result<Vec<Option<Answer>>, EngineError> {
+) -> Result<Vec<Option<ProbeResult>>, EngineError> {
     let is_wanted = |info: &RuleInfo| wanted.iter().any(|names| names.contains(&info.name()));
     let new = CheckedSource::open(connectors, probe, probe.contract, &is_wanted)?;
     let old = probe
@@ -76,7 +76,7 @@ pub(super) fn scan(
         for (
             at,
             (
-                Decoded {
+                DecodedBatch {
                     rows: batch,
                     malformed,
                     records,
@@ -105,7 +105,7 @@ pub(super) fn scan(
     Ok(counts
         .into_iter()
         .map(|count| {
-            (!count.mask.is_empty()).then_some(Answer {
+            (!count.mask.is_empty()).then_some(ProbeResult {
                 rows,
                 ..count.answer
             })
@@ -114,16 +114,21 @@ pub(super) fn scan(
 }
 
 /// The rows that the old contract rejects, in the batch with the index `at` of a piece.
-fn rejected(before: &[CheckedBatch], at: usize, batch: &Rows, mask: &RuleMask) -> BooleanBuffer {
+fn rejected(
+    before: &[CheckedBatch],
+    at: usize,
+    batch: &RowBatch,
+    mask: &RuleMask,
+) -> BooleanBuffer {
     // Usually, both contracts have the same batches.
-    if let Some((Decoded { rows, .. }, verdicts)) = before.get(at)
+    if let Some((DecodedBatch { rows, .. }, verdicts)) = before.get(at)
         && range(rows).is_some_and(|same| Some(same) == range(batch))
     {
         return verdicts.rows_with(mask);
     }
     // Otherwise, match the rows by their number. Records that the old contract cannot parse are rejected.
     let mut passed = FxHashSet::default();
-    for (Decoded { rows, .. }, verdicts) in before {
+    for (DecodedBatch { rows, .. }, verdicts) in before {
         let rejected = verdicts.rows_with(mask);
         passed.extend(
             (0..rows.len())
@@ -135,14 +140,14 @@ fn rejected(before: &[CheckedBatch], at: usize, batch: &Rows, mask: &RuleMask) -
 }
 
 /// The number of a record in its file.
-fn number(rows: &Rows, row: usize) -> u64 {
+fn number(rows: &RowBatch, row: usize) -> u64 {
     rows.origin.as_ref().map_or(row as u64, |origin| {
         origin.chunk.raw.number(origin.record(row))
     })
 }
 
 /// The numbers of the first and the last record, if there are no gaps between them.
-fn range(rows: &Rows) -> Option<(u64, u64)> {
+fn range(rows: &RowBatch) -> Option<(u64, u64)> {
     let last = rows.len().checked_sub(1)?;
     let range = (number(rows, 0), number(rows, last));
     (range.1 - range.0 == last as u64).then_some(range)
@@ -152,14 +157,14 @@ impl CheckedSource {
     /// Opens the source with a contract. If `is_wanted` selects a key, this reads the whole source to find its duplicates.
     fn open(
         connectors: &Connectors,
-        probe: &Probe<'_>,
+        probe: &ProbeTarget<'_>,
         contract: &Contract,
         is_wanted: &dyn Fn(&RuleInfo) -> bool,
     ) -> Result<Self, EngineError> {
         let OpenSource { schema, reader, .. } = open(connectors, probe, contract)?;
         let clock = RunClock::now();
         let rules = ContractRules::compile(contract, &schema, &mut |sql| {
-            Ok(DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock)?)
+            Ok(DataFusionEngine::shared().compile(sql, &schema, &SqlBindings::new(), clock)?)
         })?;
         let keys = duplicates(connectors, probe, contract, &rules, is_wanted)?;
         Ok(Self {
@@ -170,7 +175,7 @@ impl CheckedSource {
     }
 
     /// Decodes a piece and finds the violated rules of each row.
-    fn check(&self, mut piece: Box<dyn Piece>) -> Result<Vec<CheckedBatch>, EngineError> {
+    fn check(&self, mut piece: Box<dyn SourcePiece>) -> Result<Vec<CheckedBatch>, EngineError> {
         let (mut first, mut all) = (0, Vec::new());
         while let Some(decoded) = piece.next_batch()? {
             let mut verdicts = self
@@ -179,7 +184,7 @@ impl CheckedSource {
             for (bit, found) in &self.keys {
                 found.mark(
                     &decoded.rows.batch,
-                    Position::new(piece.seq(), first),
+                    BatchPosition::new(piece.seq(), first),
                     &mut verdicts,
                     *bit,
                 )?;
@@ -194,11 +199,11 @@ impl CheckedSource {
 /// Finds the duplicates of the keys that `is_wanted` selects.
 fn duplicates(
     connectors: &Connectors,
-    probe: &Probe<'_>,
+    probe: &ProbeTarget<'_>,
     contract: &Contract,
     rules: &ContractRules,
     is_wanted: &dyn Fn(&RuleInfo) -> bool,
-) -> Result<Vec<(usize, Duplicates)>, EngineError> {
+) -> Result<Vec<(usize, DuplicateKeys)>, EngineError> {
     let is_wanted = |bit: usize| rules.rules().get(bit).is_some_and(is_wanted);
     if !rules.keys().any(|(bit, _)| is_wanted(bit)) {
         return Ok(Vec::new());
@@ -217,7 +222,7 @@ fn duplicates(
     let invalidating = rules.with_policy(&[OnFail::Quarantine, OnFail::Fail]);
     while let Some(mut piece) = reader.next()? {
         let mut first = 0;
-        while let Some(Decoded { rows, failures, .. }) = piece.next_batch()? {
+        while let Some(DecodedBatch { rows, failures, .. }) = piece.next_batch()? {
             let verdicts = if keeps_first {
                 Some(rules.evaluate(&rows.batch, &failures)?)
             } else {
@@ -228,7 +233,7 @@ fn duplicates(
                 collector.add(
                     &rows.batch,
                     invalid.as_ref(),
-                    Position::new(piece.seq(), first),
+                    BatchPosition::new(piece.seq(), first),
                 )?;
             }
             first += rows.len();
@@ -258,12 +263,12 @@ impl QuestionCount {
             mask: rules.select(is_asked),
             before: old.map_or_else(|| RuleMask::none(0), |old| old.select(rejects)),
             fatal: rules.select(|info| is_asked(info) && info.on_fail == OnFail::Fail),
-            answer: Answer {
+            answer: ProbeResult {
                 rows: 0,
                 violating: 0,
                 already_invalid: 0,
                 failing: 0,
-                method: Method::Scan,
+                method: ProbeMethod::Scan,
                 samples: Vec::new(),
             },
         }
@@ -271,10 +276,10 @@ impl QuestionCount {
 
     fn add(
         &mut self,
-        probe: &Probe<'_>,
+        probe: &ProbeTarget<'_>,
         rules: &ContractRules,
-        rows: &Rows,
-        verdicts: &Verdicts,
+        rows: &RowBatch,
+        verdicts: &RuleVerdicts,
         rejected: Option<&BooleanBuffer>,
     ) {
         let broken = verdicts.rows_with(&self.mask);
@@ -301,7 +306,7 @@ impl QuestionCount {
                 row,
                 &probe.sensitive.iter().cloned().collect(),
             );
-            self.answer.samples.push(Sample {
+            self.answer.samples.push(ViolationSample {
                 position: position(probe, rows, row),
                 value,
             });
@@ -310,7 +315,7 @@ impl QuestionCount {
 }
 
 /// `file:row`, or the name of the source if the file is unknown.
-fn position(probe: &Probe<'_>, rows: &Rows, row: usize) -> String {
+fn position(probe: &ProbeTarget<'_>, rows: &RowBatch, row: usize) -> String {
     match &rows.origin {
         Some(origin) => format!("{}:{}", shown(probe, &origin.chunk.file), number(rows, row)),
         None => probe.name.to_owned(),

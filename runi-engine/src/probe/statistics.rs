@@ -9,30 +9,30 @@ use arrow::array::{Array, RecordBatch};
 use arrow::compute::cast;
 use arrow::datatypes::{Field as ArrowField, Schema, SchemaRef};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
-use runi_formats::parquet::{column_statistics, footer};
+use runi_formats::parquet::{column_statistics, read_footer};
 use runi_io::connector::Connectors;
 use runi_io::hive;
 use runi_io::source::SourceSpec;
 use runi_io::types::to_arrow;
 use runi_model::contract::{Contract, Field, FieldRules, OnFail};
 use runi_model::ir::RowEncoding;
-use runi_model::probe::{Answer, Method, Probe, Question};
+use runi_model::probe::{ProbeMethod, ProbeQuery, ProbeResult, ProbeTarget};
 use runi_model::types::DataType as LangType;
 use std::sync::Arc;
 
 /// The footers of all files of a source.
-pub(super) struct Footers {
+pub(super) struct ParquetFooters {
     files: Vec<ArrowReaderMetadata>,
     rows: u64,
     /// Whether columns may be missing in the files because a Delta table is partitioned by them.
     may_be_partitioned: bool,
 }
 
-impl Footers {
+impl ParquetFooters {
     /// `None` for formats without footers.
     pub(super) fn open(
         connectors: &Connectors,
-        probe: &Probe<'_>,
+        probe: &ProbeTarget<'_>,
     ) -> Result<Option<Self>, EngineError> {
         let Some(files) = footers(
             connectors,
@@ -55,13 +55,13 @@ impl Footers {
     }
 
     /// `None` if the rows must be read.
-    pub(super) fn answer(&self, contract: &Contract, question: &Question) -> Option<Answer> {
+    pub(super) fn answer(&self, contract: &Contract, question: &ProbeQuery) -> Option<ProbeResult> {
         let violating = match question {
-            Question::Nulls { column } => self.nulls(contract, column)?,
-            Question::NotConvertible { column, ty } => {
+            ProbeQuery::Nulls { column } => self.nulls(contract, column)?,
+            ProbeQuery::NotConvertible { column, ty } => {
                 self.all_values_fit(column, ty).then_some(0)?
             }
-            Question::Broken { rules } => {
+            ProbeQuery::Broken { rules } => {
                 let ranges = rules.iter().all(|rule| rule.rule == "range");
                 (ranges
                     && rules
@@ -69,17 +69,17 @@ impl Footers {
                         .all(|rule| self.all_in_range(contract, &rule.field)))
                 .then_some(0)?
             }
-            Question::Duplicates { .. } | Question::Key { .. } => return None,
+            ProbeQuery::Duplicates { .. } | ProbeQuery::Key { .. } => return None,
         };
 
-        let fails = matches!(question, Question::Nulls { column } if required(contract, column) == Some(OnFail::Fail));
+        let fails = matches!(question, ProbeQuery::Nulls { column } if required(contract, column) == Some(OnFail::Fail));
         let stopping = if fails { violating } else { 0 };
-        Some(Answer {
+        Some(ProbeResult {
             rows: self.rows,
             violating,
             already_invalid: 0,
             failing: stopping,
-            method: Method::Statistics,
+            method: ProbeMethod::Statistics,
             samples: Vec::new(),
         })
     }
@@ -237,7 +237,7 @@ fn footers(
     }
     Ok(files
         .iter()
-        .map(|file| footer(spec, file))
+        .map(|file| read_footer(spec, file))
         .collect::<Result<_, _>>()
         .map(Some)?)
 }

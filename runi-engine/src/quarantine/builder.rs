@@ -1,14 +1,14 @@
 //! Collects quarantined rows in a batch.
 
-use super::examples::{Example, Examples};
-use super::{Reason, cause, schema};
+use super::examples::{QuarantineExample, QuarantineExamples};
+use super::{QuarantineReason, cause, schema};
 use crate::error::EngineError;
 use arrow::array::{Array, ArrayRef, Int64Builder, ListBuilder, RecordBatch, StringViewBuilder};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::Schema;
 use runi_io::canonical::json_value;
 use runi_io::redaction::{HIDDEN, SourcePrivacy};
-use runi_io::rows::{DELETED, Malformed, Origins, RawCell, Rows};
+use runi_io::rows::{DELETED, MalformedRecord, RawCell, RowBatch, RowOrigins};
 use runi_model::ir::ContractBinding;
 use rustc_hash::FxHashSet;
 use serde_json::{Map, Value, json};
@@ -27,7 +27,7 @@ pub struct QuarantineBuilder {
     privacy: Arc<SourcePrivacy>,
     /// Whether sensitive cells are shown.
     raw_allowed: bool,
-    examples: Arc<Examples>,
+    examples: Arc<QuarantineExamples>,
     stage: StringViewBuilder,
     rules: ListBuilder<StringViewBuilder>,
     titles: ListBuilder<StringViewBuilder>,
@@ -51,7 +51,7 @@ struct SourcePosition<'a> {
 }
 
 /// A row as JSON.
-struct Record {
+struct QuarantineJson {
     json: String,
     /// The original cells that are not sensitive, for errors about values that could not be converted.
     read: Vec<RawCell>,
@@ -59,9 +59,9 @@ struct Record {
     quotes_texts: bool,
 }
 
-impl Record {
+impl QuarantineJson {
     /// Adds the original values to the reasons. The batch does not contain values that could not be converted.
-    fn add_originals(&self, reasons: &mut [Reason], schema: &Schema) {
+    fn add_originals(&self, reasons: &mut [QuarantineReason], schema: &Schema) {
         if self.read.is_empty() || !reasons.iter().any(|reason| reason.rule.starts_with(TYPE)) {
             return;
         }
@@ -125,7 +125,7 @@ impl QuarantineBuilder {
 
     /// Offers each row to the examples of a run.
     #[must_use]
-    pub fn with_examples(mut self, examples: Arc<Examples>) -> Self {
+    pub fn with_examples(mut self, examples: Arc<QuarantineExamples>) -> Self {
         self.examples = examples;
         self
     }
@@ -149,9 +149,9 @@ impl QuarantineBuilder {
         &mut self,
         stage: &str,
         contract: Option<&ContractBinding>,
-        rows: &Rows,
+        rows: &RowBatch,
         selected: &BooleanBuffer,
-        reasons: &dyn Fn(usize) -> Vec<Reason>,
+        reasons: &dyn Fn(usize) -> Vec<QuarantineReason>,
         sensitive: &FxHashSet<String>,
     ) -> Result<(), EngineError> {
         let contract = contract.map(ContractBinding::id);
@@ -183,7 +183,7 @@ impl QuarantineBuilder {
         &mut self,
         source: &str,
         contract: Option<&ContractBinding>,
-        malformed: &Malformed,
+        malformed: &MalformedRecord,
         has_sensitive: bool,
     ) {
         let is_sensitive = has_sensitive || self.privacy.has_sensitive(source);
@@ -229,16 +229,16 @@ impl QuarantineBuilder {
             shrink(self.record.finish()),
         ];
         RecordBatch::try_new(schema(), columns)
-            .map_err(EngineError::engine("cannot build the quarantine"))
+            .map_err(EngineError::context("cannot build the quarantine"))
     }
 
     fn source_record<'a>(
         &self,
-        origin: &'a Origins,
+        origin: &'a RowOrigins,
         row: usize,
         sensitive: &FxHashSet<String>,
         is_raw: bool,
-    ) -> (SourcePosition<'a>, Record) {
+    ) -> (SourcePosition<'a>, QuarantineJson) {
         let (chunk, record) = (&origin.chunk, origin.record(row));
         let raw = &chunk.raw;
 
@@ -292,7 +292,7 @@ impl QuarantineBuilder {
         };
         (
             position,
-            Record {
+            QuarantineJson {
                 json,
                 read,
                 quotes_texts: raw.quotes_texts(),
@@ -312,15 +312,15 @@ impl QuarantineBuilder {
         &self,
         stage: &str,
         position: &SourcePosition<'_>,
-        record: Record,
-        reasons: &[Reason],
-    ) -> Example {
+        record: QuarantineJson,
+        reasons: &[QuarantineReason],
+    ) -> QuarantineExample {
         let (titles, errors) = reasons
             .iter()
             .map(|reason| (reason.title.clone(), reason.error.clone()))
             .unzip();
         let (run_id, source) = (self.run_id.clone(), position.source.map(str::to_owned));
-        Example {
+        QuarantineExample {
             run_id,
             stage: stage.to_owned(),
             titles,
@@ -337,11 +337,11 @@ impl QuarantineBuilder {
         stage: &str,
         contract: Option<&str>,
         position: &SourcePosition<'_>,
-        record: &Record,
-        reasons: &[Reason],
+        record: &QuarantineJson,
+        reasons: &[QuarantineReason],
     ) {
         self.stage.append_value(stage);
-        for Reason { rule, title, error } in reasons {
+        for QuarantineReason { rule, title, error } in reasons {
             self.rules.values().append_value(rule);
             self.titles.values().append_value(title);
             // Nobody would see a zero byte, and a quarantine in PostgreSQL could not store it.
@@ -374,7 +374,7 @@ fn current_record(
     row: usize,
     sensitive: &FxHashSet<String>,
     is_raw: bool,
-) -> Result<Record, EngineError> {
+) -> Result<QuarantineJson, EngineError> {
     let mut object = Map::new();
     let columns = batch.schema_ref().fields().iter().zip(batch.columns());
     for (field, column) in columns.filter(|(field, _)| field.name() != DELETED) {
@@ -387,14 +387,17 @@ fn current_record(
         };
         object.insert(field.name().clone(), value);
     }
-    Ok(Record {
+    Ok(QuarantineJson {
         json: Value::Object(object).to_string(),
         read: Vec::new(),
         quotes_texts: false,
     })
 }
 
-fn malformed_record(malformed: &Malformed, is_withheld: bool) -> (Record, [Reason; 1]) {
+fn malformed_record(
+    malformed: &MalformedRecord,
+    is_withheld: bool,
+) -> (QuarantineJson, [QuarantineReason; 1]) {
     let json = if is_withheld {
         json!({ "withheld": "the record may contain sensitive values; use its position to find it" })
     } else {
@@ -406,13 +409,13 @@ fn malformed_record(malformed: &Malformed, is_withheld: bool) -> (Record, [Reaso
         &malformed.error
     };
 
-    let reason = Reason {
+    let reason = QuarantineReason {
         rule: "malformed".to_owned(),
         title: "the record can be parsed".to_owned(),
         error: error.to_owned(),
     };
     (
-        Record {
+        QuarantineJson {
             json: json.to_string(),
             read: Vec::new(),
             quotes_texts: false,

@@ -4,7 +4,7 @@ use crate::rules::explain::quoted;
 use arrow::datatypes::DataType;
 use runi_formats::convert::parse::scaled_number;
 use runi_formats::plain;
-use runi_formats::shapes::advice;
+use runi_formats::shapes::notation_hint;
 use runi_io::rows::RawCell;
 use runi_io::types::type_name;
 use serde_json::Value;
@@ -32,7 +32,7 @@ pub(super) fn describe(cell: &RawCell, ty: &DataType, quotes_texts: bool) -> Opt
 
     let shown = quoted(text);
     Some(
-        match number_problem(ty, text).or_else(|| advice(ty, text).map(str::to_owned)) {
+        match number_problem(ty, text).or_else(|| notation_hint(ty, text).map(str::to_owned)) {
             Some(problem) => format!("{shown} {problem}"),
             None => shown,
         },

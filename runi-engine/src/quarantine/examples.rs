@@ -1,6 +1,6 @@
 //! A few quarantined rows of a run, for people to look at. They are not part of its record.
 
-use super::Reason;
+use super::QuarantineReason;
 use runi_model::lock;
 use serde::Serialize;
 use std::sync::Mutex;
@@ -16,7 +16,7 @@ const MAX_CHARS: usize = 1000;
 
 /// A quarantined row. Its sensitive cells are `***`, even if the herd allows raw rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Example {
+pub struct QuarantineExample {
     pub run_id: String,
     pub stage: String,
     pub titles: Vec<String>,
@@ -30,18 +30,18 @@ pub struct Example {
 
 /// The examples that all workers of a run have found.
 #[derive(Debug, Default)]
-pub struct Examples(Mutex<Vec<Example>>);
+pub struct QuarantineExamples(Mutex<Vec<QuarantineExample>>);
 
-impl Examples {
+impl QuarantineExamples {
     /// Calls `example` only if it is wanted. One with new rules takes the place of one whose rules are there several times.
     pub(super) fn offer<E>(
         &self,
         stage: &str,
-        reasons: &[Reason],
-        example: impl FnOnce() -> Result<Example, E>,
+        reasons: &[QuarantineReason],
+        example: impl FnOnce() -> Result<QuarantineExample, E>,
     ) -> Result<(), E> {
         let mut all = lock(&self.0);
-        let is_alike = |other: &&Example| {
+        let is_alike = |other: &&QuarantineExample| {
             other.stage == stage
                 && other
                     .titles
@@ -60,7 +60,7 @@ impl Examples {
         }
 
         if all.len() >= MAX_EXAMPLES {
-            let is_repeated = |one: &Example| {
+            let is_repeated = |one: &QuarantineExample| {
                 all.iter()
                     .filter(|other| other.stage == one.stage && other.titles == one.titles)
                     .count()
@@ -82,7 +82,7 @@ impl Examples {
         Ok(())
     }
 
-    pub(crate) fn take(&self) -> Vec<Example> {
+    pub(crate) fn take(&self) -> Vec<QuarantineExample> {
         std::mem::take(&mut lock(&self.0))
     }
 }

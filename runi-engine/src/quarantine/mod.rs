@@ -12,20 +12,21 @@ mod cause;
 mod examples;
 
 pub use builder::QuarantineBuilder;
-pub use examples::{Example, Examples};
+pub use examples::{QuarantineExample, QuarantineExamples};
 
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use runi_io::canonical::flatten;
 use runi_model::ir::{
-    Compression, Format, Location, NodeId, Origin, Pipeline, Route, SinkNode, WriteMode,
+    Compression, DataLocation, NodeId, Pipeline, RowRoute, SinkNode, SourceOrigin, StorageFormat,
+    WriteMode,
 };
 use std::sync::Arc;
 
 /// Why a row was quarantined.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Reason {
+pub struct QuarantineReason {
     /// The name of the rule, such as `range:price`.
     pub rule: String,
     /// The condition that the row violates.
@@ -35,31 +36,31 @@ pub struct Reason {
 }
 
 /// Where a run writes its quarantine if the scenario has no sink for it.
-pub(crate) fn default_location(slug: &str, run_id: &str) -> Location {
+pub(crate) fn default_location(slug: &str, run_id: &str) -> DataLocation {
     below("", slug, run_id)
 }
 
 /// The patterns for the files of all runs at [`default_location`]: those of the workspace, and those of a cluster.
-pub(crate) fn default_locations(project: &str, pipeline: &Pipeline) -> [Location; 2] {
+pub(crate) fn default_locations(project: &str, pipeline: &Pipeline) -> [DataLocation; 2] {
     ["", &format!("{}/", pipeline.cluster_state(project))]
         .map(|state| below(state, &pipeline.slug, "*"))
 }
 
-fn below(state: &str, slug: &str, run_id: &str) -> Location {
-    Location::new(
+fn below(state: &str, slug: &str, run_id: &str) -> DataLocation {
+    DataLocation::new(
         format!(".runi/{state}quarantine/{slug}/{run_id}.jsonl"),
-        Format::Json {
+        StorageFormat::Json {
             compression: Compression::None,
         },
     )
 }
 
 /// The sink for a file at [`default_location`].
-pub(crate) fn default_sink(location: Location) -> SinkNode {
+pub(crate) fn default_sink(location: DataLocation) -> SinkNode {
     SinkNode {
         name: "quarantine".to_owned(),
         input: NodeId(0),
-        route: Route::Invalid,
+        route: RowRoute::Invalid,
         location,
         mode: WriteMode::OVERWRITE,
         contract: None,
@@ -68,14 +69,14 @@ pub(crate) fn default_sink(location: Location) -> SinkNode {
         deletion_vectors: false,
         time_travel: None,
         columns: Vec::new(),
-        origin: Origin::default(),
+        origin: SourceOrigin::default(),
     }
 }
 
 /// The columns of the quarantine in a format, which may not support lists.
-pub(crate) fn schema_for(format: &Format) -> Result<SchemaRef, EngineError> {
+pub(crate) fn schema_for(format: &StorageFormat) -> Result<SchemaRef, EngineError> {
     match format {
-        Format::Csv(_) => Ok(flatten(&RecordBatch::new_empty(schema()))?.schema()),
+        StorageFormat::Csv(_) => Ok(flatten(&RecordBatch::new_empty(schema()))?.schema()),
         _ => Ok(schema()),
     }
 }

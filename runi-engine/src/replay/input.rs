@@ -1,6 +1,6 @@
 //! The records of a replay as a source. They stay in memory, because they have their sensitive cells again.
 
-use super::waiting::Waiting;
+use super::waiting::PendingRecord;
 use crate::error::EngineError;
 use crate::run::RunOptions;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use runi_io::rows::RawCell;
 use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
 use runi_io::{StorageError, hive};
 use runi_model::contract::Contract;
-use runi_model::ir::Location;
+use runi_model::ir::DataLocation;
 use runi_model::types::DataType;
 use std::collections::{BTreeSet, HashMap};
 
@@ -72,9 +72,9 @@ pub(super) fn with_path(mut record: JsonRecord, file: &str) -> JsonRecord {
 
 /// Reads records of a file again, by their numbers. `None` unless it is the only file with its path, and still has its digest.
 pub(super) fn originals(
-    source: &Location,
+    source: &DataLocation,
     contract: &Contract,
-    records: &[&Waiting],
+    records: &[&PendingRecord],
     digests: &[&String],
     options: &RunOptions,
 ) -> Result<Option<HashMap<u64, JsonRecord>>, EngineError> {
@@ -84,7 +84,7 @@ pub(super) fn originals(
         return Ok(None);
     };
     let (location, wanted) = (
-        Location {
+        DataLocation {
             path: first.file.clone(),
             ..source.clone()
         },
@@ -134,9 +134,9 @@ pub(super) fn originals(
 }
 
 /// A CSV file with a header.
-pub(super) struct Records(Bytes);
+pub(super) struct ReplayCsv(Bytes);
 
-impl Records {
+impl ReplayCsv {
     pub(super) fn new(contract: &Contract, records: &[JsonRecord]) -> Self {
         let is_given = |field: &str| {
             records
@@ -171,13 +171,13 @@ impl Records {
     }
 }
 
-impl std::fmt::Debug for Records {
+impl std::fmt::Debug for ReplayCsv {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Records(…)")
     }
 }
 
-impl Source for Records {
+impl Source for ReplayCsv {
     fn read(
         &self,
         spec: &SourceSpec<'_>,

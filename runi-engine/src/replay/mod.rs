@@ -12,18 +12,20 @@ mod input;
 mod rules;
 mod waiting;
 
-pub use waiting::Waiting;
+pub use waiting::PendingRecord;
 
 use crate::error::EngineError;
 use crate::run::{RunOptions, RunOutcome, run};
-use input::{ADDRESS, Records, SCHEME, cell, originals, with_path};
+use input::{ADDRESS, ReplayCsv, SCHEME, cell, originals, with_path};
 use runi_formats::plain::JsonRecord;
 use runi_io::StorageError;
 use runi_io::connector::Connector;
 use runi_io::redaction::{HIDDEN, SourcePrivacy};
 use runi_io::run_log::RunLog;
 use runi_model::contract::Contract;
-use runi_model::ir::{Csv, Format, Location, NodeId, NodeKind, Pipeline, Route, Shape};
+use runi_model::ir::{
+    CsvDialect, DataLocation, FileOptions, NodeId, NodeKind, Pipeline, RowRoute, StorageFormat,
+};
 use runi_model::record::{ReplayedRecord, RunRecord};
 use serde::Serialize;
 use std::collections::{BTreeMap, HashMap};
@@ -32,34 +34,34 @@ use std::sync::Arc;
 
 /// The quarantine of a scenario. No other replay starts in the workspace until it is dropped.
 #[derive(Debug)]
-pub struct Replay<'a> {
+pub struct QuarantineReplay<'a> {
     pipeline: &'a Pipeline,
     options: &'a RunOptions,
     log: Vec<RunRecord>,
     privacy: SourcePrivacy,
-    pub waiting: Vec<Waiting>,
+    pub waiting: Vec<PendingRecord>,
     _lock: File,
 }
 
 /// A record that stays in the quarantine without an attempt.
 #[derive(Debug, Serialize)]
-pub struct Refused {
+pub struct SkippedRecord {
     pub id: String,
     /// A phrase that continues "the record …".
     pub why: String,
 }
 
 #[derive(Debug, Default)]
-pub struct Replayed {
+pub struct ReplayOutcome {
     /// One for each source and interval.
     pub runs: Vec<RunOutcome>,
-    pub refused: Vec<Refused>,
+    pub refused: Vec<SkippedRecord>,
 }
 
 /// A record, and the cells with which it is replayed.
-type Attempt<'a> = (&'a Waiting, JsonRecord);
+type ReplayAttempt<'a> = (&'a PendingRecord, JsonRecord);
 
-impl<'a> Replay<'a> {
+impl<'a> QuarantineReplay<'a> {
     /// # Errors
     /// When the quarantine or the run log cannot be read, or a killed run cannot be completed.
     pub fn open(pipeline: &'a Pipeline, options: &'a RunOptions) -> Result<Self, EngineError> {
@@ -112,7 +114,7 @@ impl<'a> Replay<'a> {
 
     /// A record without the sensitive cells that a herd with `raw_quarantine` keeps.
     #[must_use]
-    pub fn masked(&self, record: &Waiting) -> Waiting {
+    pub fn masked(&self, record: &PendingRecord) -> PendingRecord {
         let is_sensitive = |name: &String| {
             let in_a_step = self.pipeline.raw_quarantine
                 && self
@@ -123,7 +125,7 @@ impl<'a> Replay<'a> {
             in_a_step || self.privacy.hides(&record.source, name)
         };
 
-        let mut masked = Waiting {
+        let mut masked = PendingRecord {
             file: self
                 .privacy
                 .shown_path(&record.source, &record.file)
@@ -142,7 +144,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Gives the cells that are still as [`Self::masked`] has shown them their values back.
-    fn unmasked(&self, record: &Waiting, cells: &JsonRecord) -> JsonRecord {
+    fn unmasked(&self, record: &PendingRecord, cells: &JsonRecord) -> JsonRecord {
         let shown = self.masked(record).record;
         let stored = |cell| {
             shown
@@ -168,7 +170,7 @@ impl<'a> Replay<'a> {
     ///
     /// # Errors
     /// When a source cannot be read for the hidden cells, or the key of a mask is not the one that runs have used.
-    pub fn run(&self, cells: &HashMap<String, JsonRecord>) -> Result<Replayed, EngineError> {
+    pub fn run(&self, cells: &HashMap<String, JsonRecord>) -> Result<ReplayOutcome, EngineError> {
         for reference in self.pipeline.secrets().filter(|_| !self.waiting.is_empty()) {
             runi_io::secret::existing_key(reference, &self.options.secrets, &self.options.root)?;
         }
@@ -181,8 +183,9 @@ impl<'a> Replay<'a> {
             })
             .collect();
 
-        let mut done = Replayed::default();
-        let mut groups: BTreeMap<(NodeId, Option<&String>), Vec<Attempt<'_>>> = BTreeMap::new();
+        let mut done = ReplayOutcome::default();
+        let mut groups: BTreeMap<(NodeId, Option<&String>), Vec<ReplayAttempt<'_>>> =
+            BTreeMap::new();
         for record in &self.waiting {
             let Some(cells) = cells
                 .get(&record.id)
@@ -195,7 +198,7 @@ impl<'a> Replay<'a> {
                     .entry(group)
                     .or_default()
                     .push((record, with_path(cells, &record.file))),
-                Err(error) => done.refused.push(Refused {
+                Err(error) => done.refused.push(SkippedRecord {
                     id: record.id.clone(),
                     why: error.to_string(),
                 }),
@@ -220,7 +223,7 @@ impl<'a> Replay<'a> {
             }
 
             let listed = |(
-                Waiting {
+                PendingRecord {
                     id,
                     run_id,
                     file,
@@ -228,14 +231,14 @@ impl<'a> Replay<'a> {
                     ..
                 },
                 _,
-            ): &Attempt<'_>| ReplayedRecord {
+            ): &ReplayAttempt<'_>| ReplayedRecord {
                 id: id.clone(),
                 run_id: run_id.clone(),
                 file: file.clone(),
                 row: *row,
             };
             let replayed = attempts.iter().map(listed).collect();
-            let records = Records::new(
+            let records = ReplayCsv::new(
                 &binding.contract,
                 &attempts
                     .into_iter()
@@ -269,7 +272,7 @@ impl<'a> Replay<'a> {
     /// The source and the interval of a record, or why it cannot be replayed with these cells.
     fn check<'r>(
         &self,
-        record: &Waiting,
+        record: &PendingRecord,
         cells: &JsonRecord,
         log: &[&'r RunRecord],
     ) -> Result<(NodeId, Option<&'r String>), UnreplayableRecord> {
@@ -316,11 +319,11 @@ impl<'a> Replay<'a> {
     /// Replaces each `***` by the cell of the source. Leaves out the records for which this is not possible.
     fn with_hidden_cells<'r>(
         &self,
-        location: &Location,
+        location: &DataLocation,
         contract: &Contract,
-        attempts: Vec<Attempt<'r>>,
-        refused: &mut Vec<Refused>,
-    ) -> Result<Vec<Attempt<'r>>, EngineError> {
+        attempts: Vec<ReplayAttempt<'r>>,
+        refused: &mut Vec<SkippedRecord>,
+    ) -> Result<Vec<ReplayAttempt<'r>>, EngineError> {
         let is_hidden = |cells: &JsonRecord, field: &str| match cell(cells, contract, field) {
             Some(text) => text.as_deref() == Some(HIDDEN),
             // The quarantine also hides the names of unknown columns, and the contract may have got one of them since.
@@ -335,7 +338,7 @@ impl<'a> Replay<'a> {
                 .collect::<Vec<_>>()
         };
 
-        let mut by_file: BTreeMap<(&String, &String), Vec<&Waiting>> = BTreeMap::new();
+        let mut by_file: BTreeMap<(&String, &String), Vec<&PendingRecord>> = BTreeMap::new();
         for (record, _) in attempts
             .iter()
             .filter(|(_, cells)| !hidden(cells).is_empty())
@@ -360,7 +363,7 @@ impl<'a> Replay<'a> {
             );
         }
 
-        let complete = |(record, mut cells): Attempt<'r>| {
+        let complete = |(record, mut cells): ReplayAttempt<'r>| {
             let original = read
                 .get(&(record.run_id.clone(), record.file.clone()))
                 .and_then(|file| file.get(&record.row));
@@ -373,7 +376,7 @@ impl<'a> Replay<'a> {
                         "has `{HIDDEN}` in `{field}`, and `{}` does not tell for sure what it was; write the value into its `record`",
                         record.file
                     );
-                    refused.push(Refused {
+                    refused.push(SkippedRecord {
                         id: record.id.clone(),
                         why,
                     });
@@ -399,7 +402,7 @@ impl<'a> Replay<'a> {
         let quarantines = pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.route == Route::Invalid && sink.mode.keeps_rows());
+            .filter(|sink| sink.route == RowRoute::Invalid && sink.mode.keeps_rows());
         let sinks = rules::sinks_of(&pipeline, replaced)
             .chain(quarantines)
             .cloned()
@@ -412,13 +415,13 @@ impl<'a> Replay<'a> {
             (source.only_new, source.since) = (false, None);
             if node.id == replaced {
                 // The quarantine has the texts of the source, so they keep their notation.
-                let shape = Box::new(Shape {
+                let shape = Box::new(FileOptions {
                     notation: source.location.notation(),
-                    ..Shape::default()
+                    ..FileOptions::default()
                 });
-                source.location = Location {
+                source.location = DataLocation {
                     shape,
-                    ..Location::new(ADDRESS, Format::Csv(Csv::default()))
+                    ..DataLocation::new(ADDRESS, StorageFormat::Csv(CsvDialect::default()))
                 };
             }
         }

@@ -1,13 +1,13 @@
 //! When a replay gives the same rows as a source without the mistake would have given.
 
-use super::waiting::{Waiting, has_published, input_digests};
-use runi_model::ir::{NodeId, NodeKind, Pipeline, Route, SinkNode, SourceNode, WriteMode};
+use super::waiting::{PendingRecord, has_published, input_digests};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
 use runi_model::record::RunRecord;
 
 /// The sinks that get rows of a source.
 pub(super) fn sinks_of(pipeline: &Pipeline, source: NodeId) -> impl Iterator<Item = &SinkNode> {
     pipeline.sinks.iter().filter(move |sink| {
-        sink.route != Route::Invalid && way(pipeline, sink.input).any(|node| node == source)
+        sink.route != RowRoute::Invalid && way(pipeline, sink.input).any(|node| node == source)
     })
 }
 
@@ -83,7 +83,7 @@ pub(super) fn source_refusal(
 pub(super) fn record_refusal(
     pipeline: &Pipeline,
     source: NodeId,
-    record: &Waiting,
+    record: &PendingRecord,
     is_mended: bool,
     log: &[&RunRecord],
 ) -> Option<String> {
@@ -146,7 +146,7 @@ fn has_missed_all(pipeline: &Pipeline, sinks: &[&SinkNode], stage: &str) -> bool
         .all(|pair| matches!(pair, [a, b] if a.input == b.input));
     if stage.starts_with("sink:") {
         return have_one_input
-            && (sinks.len() == 1 || sinks.iter().all(|sink| sink.route != Route::All));
+            && (sinks.len() == 1 || sinks.iter().all(|sink| sink.route != RowRoute::All));
     }
     have_one_input
         || sinks

@@ -14,7 +14,7 @@ use runi_io::redaction::HIDDEN;
 use runi_io::source::SourceSpec;
 use runi_model::diagnostics::run::{INCOMPLETE_PUBLISH, OUTPUT_REFUSED};
 use runi_model::glob::is_glob;
-use runi_model::ir::{Location, Pipeline, Route, RowEncoding};
+use runi_model::ir::{DataLocation, Pipeline, RowEncoding, RowRoute};
 use runi_model::record::{ReplayedRecord, RunRecord, RunStatus};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, HashMap};
 
 /// A quarantined record, with the reasons of its last attempt.
 #[derive(Debug, Clone, Serialize)]
-pub struct Waiting {
+pub struct PendingRecord {
     /// Stays the same if a replay quarantines it again.
     pub id: String,
     pub source: String,
@@ -57,7 +57,7 @@ pub(super) fn waiting(
     pipeline: &Pipeline,
     log: &[RunRecord],
     options: &RunOptions,
-) -> Result<Vec<Waiting>, EngineError> {
+) -> Result<Vec<PendingRecord>, EngineError> {
     let runs: HashMap<&str, &RunRecord> =
         log.iter().map(|run| (run.run_id.as_str(), run)).collect();
     let counts = |run: &RunRecord| {
@@ -72,7 +72,7 @@ pub(super) fn waiting(
         })
         .collect();
 
-    let mut found: BTreeMap<String, Waiting> = BTreeMap::new();
+    let mut found: BTreeMap<String, PendingRecord> = BTreeMap::new();
     for mut entry in entries(pipeline, options)? {
         let run = runs.get(entry.run_id.as_str());
         if run.is_some_and(|run| !counts(run)) {
@@ -95,7 +95,7 @@ pub(super) fn waiting(
                 else {
                     continue;
                 };
-                entry = Waiting {
+                entry = PendingRecord {
                     id,
                     run_id,
                     file,
@@ -141,13 +141,13 @@ pub(super) fn waiting(
         }
     }
 
-    let mut all: Vec<Waiting> = found.into_values().collect();
+    let mut all: Vec<PendingRecord> = found.into_values().collect();
     all.sort_by(|a, b| (&a.run_id, &a.file, a.row).cmp(&(&b.run_id, &b.file, b.row)));
     Ok(all)
 }
 
 /// The digest that the file of a record had in a run. There can be several, because the log hides sensitive parts of paths.
-pub(super) fn input_digests<'a>(run: &'a RunRecord, record: &Waiting) -> Vec<&'a String> {
+pub(super) fn input_digests<'a>(run: &'a RunRecord, record: &PendingRecord) -> Vec<&'a String> {
     run.inputs
         .iter()
         .filter(|input| input.name == record.source && input.path == record.file)
@@ -156,11 +156,11 @@ pub(super) fn input_digests<'a>(run: &'a RunRecord, record: &Waiting) -> Vec<&'a
 }
 
 /// All rows that the scenario has quarantined, without their IDs.
-fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, EngineError> {
+fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<PendingRecord>, EngineError> {
     let declared = pipeline
         .sinks
         .iter()
-        .filter(|sink| sink.route == Route::Invalid);
+        .filter(|sink| sink.route == RowRoute::Invalid);
     let declared = declared.map(|sink| {
         options
             .connectors
@@ -175,7 +175,7 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, En
             false => vec![place.path.clone()],
         };
         for path in paths {
-            let location = Location {
+            let location = DataLocation {
                 path,
                 ..place.clone()
             };
@@ -225,7 +225,7 @@ fn entry(
     batch: &RecordBatch,
     row: usize,
     pipeline: &Pipeline,
-) -> Result<Option<Waiting>, EngineError> {
+) -> Result<Option<PendingRecord>, EngineError> {
     let text = |name: &str| {
         batch
             .column_by_name(name)
@@ -261,7 +261,7 @@ fn entry(
         &source,
         &file,
     );
-    Ok(Some(Waiting {
+    Ok(Some(PendingRecord {
         id: String::new(),
         source,
         file,

@@ -26,21 +26,21 @@ const DAY_NS: i128 = 86_400_000_000_000;
 
 /// The values that a column can have.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Bounds {
+pub enum ColumnBounds {
     /// From `lo` to `hi` inclusive, in the unit of the column.
     Whole { lo: i128, hi: i128 },
     /// From `lo` to `hi` inclusive.
     Float { lo: f64, hi: f64 },
 }
 
-impl Bounds {
+impl ColumnBounds {
     /// Parses the limits of a range for a column of type `ty`.
     ///
     /// # Errors
     /// When a limit is not a valid value of this type.
     pub fn parse(range: &ValueRange, ty: &DataType) -> Result<Self, EngineError> {
         let wrong = |text: &str| {
-            EngineError::engine("invalid range")(format!("`{text}` is not a value of type {ty}"))
+            EngineError::context("invalid range")(format!("`{text}` is not a value of type {ty}"))
         };
 
         if matches!(ty, DataType::Float32 | DataType::Float64) {
@@ -189,7 +189,7 @@ impl Bounds {
 }
 
 fn unsupported(ty: &DataType) -> EngineError {
-    EngineError::Engine {
+    EngineError::Other {
         context: "cannot check a range".to_owned(),
         message: format!("a column of type {ty} cannot have a range"),
     }

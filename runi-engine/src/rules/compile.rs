@@ -1,22 +1,22 @@
 //! Compiles the rules of a contract.
 
-use super::bounds::Bounds;
-use super::enumeration::Allowed;
-use super::format::{Format, find_format};
-use super::pattern::Pattern;
+use super::bounds::ColumnBounds;
+use super::enumeration::AllowedValues;
+use super::format::{FormatPredicate, find_format};
+use super::pattern::RulePattern;
 use super::text::is_text;
 use super::verdicts::RuleMask;
 use super::{PredicateCompiler, RuleInfo};
 use crate::error::EngineError;
 use arrow::datatypes::{DataType, SchemaRef};
-use runi_model::contract::{Contract, Field, Key, OnFail, Reference, ValueRange};
+use runi_model::contract::{Contract, Field, ForeignKey, OnFail, UniqueKey, ValueRange};
 use runi_model::text::quoted;
 use runi_model::types::DataType as LangType;
 use runi_sql::CompiledExpr;
 use rustc_hash::FxHashMap;
 
 /// How to check one rule.
-pub(super) enum Check {
+pub(super) enum RuleCheck {
     /// For the column with this index.
     Column(usize, ColumnCheck),
     Predicate(CompiledExpr),
@@ -30,20 +30,20 @@ pub(super) enum ColumnCheck {
     Type,
     /// The value is null. Cells that already violate `type` do not count.
     Required,
-    Range(Bounds),
+    Range(ColumnBounds),
     /// The minimum and the maximum number of characters.
     Length(usize, usize),
-    Matches(Pattern),
-    Format(Format),
-    Enum(Allowed),
+    Matches(RulePattern),
+    Format(FormatPredicate),
+    Enum(AllowedValues),
 }
 
 /// The rules of a contract, compiled for batches of one schema.
 pub struct ContractRules {
     pub(super) rules: Vec<RuleInfo>,
-    pub(super) checks: Vec<Check>,
-    keys: Vec<(usize, Key)>,
-    references: Vec<(usize, Reference)>,
+    pub(super) checks: Vec<RuleCheck>,
+    keys: Vec<(usize, UniqueKey)>,
+    references: Vec<(usize, ForeignKey)>,
     /// The index of each column in a batch.
     pub(super) positions: FxHashMap<String, usize>,
 }
@@ -93,7 +93,7 @@ impl ContractRules {
                 title,
                 vec![reference.column.clone()],
                 reference.on_fail.unwrap_or(contract.on_fail),
-                Check::Set,
+                RuleCheck::Set,
             );
         }
 
@@ -104,7 +104,7 @@ impl ContractRules {
                 rule.title.clone(),
                 Vec::new(),
                 rule.on_fail.unwrap_or(contract.on_fail),
-                Check::Predicate(predicate),
+                RuleCheck::Predicate(predicate),
             );
         }
         Ok(out)
@@ -132,12 +132,12 @@ impl ContractRules {
     }
 
     /// All `@key` and `@unique` rules, including those of fields, with their bits.
-    pub fn keys(&self) -> impl Iterator<Item = (usize, &Key)> {
+    pub fn keys(&self) -> impl Iterator<Item = (usize, &UniqueKey)> {
         self.keys.iter().map(|(bit, key)| (*bit, key))
     }
 
     /// All `@references` rules, with their bits.
-    pub fn references(&self) -> impl Iterator<Item = (usize, &Reference)> {
+    pub fn references(&self) -> impl Iterator<Item = (usize, &ForeignKey)> {
         self.references
             .iter()
             .map(|(bit, reference)| (*bit, reference))
@@ -152,7 +152,7 @@ impl ContractRules {
         let name = &field.name;
         let wrong = |message: String| {
             let context = format!("cannot compile the rules of `{}.{name}`", contract.name);
-            EngineError::Engine { context, message }
+            EngineError::Other { context, message }
         };
         let column = self.positions.get(name).copied();
         let Some((column, arrow)) =
@@ -177,7 +177,7 @@ impl ContractRules {
                     title,
                     vec![name.clone()],
                     on_fail.unwrap_or(contract.on_fail),
-                    Check::Column(column, check),
+                    RuleCheck::Column(column, check),
                 );
             };
 
@@ -202,7 +202,7 @@ impl ContractRules {
                 ColumnCheck::Required,
             );
         }
-        if let Some(allowed) = Allowed::of(&field.ty) {
+        if let Some(allowed) = AllowedValues::of(&field.ty) {
             let title = match &field.ty {
                 LangType::Enum(values) => format!("{name} is one of {}", values.join(", ")),
                 _ => format!("{name} contains only the listed texts"),
@@ -210,7 +210,8 @@ impl ContractRules {
             add("enum", title, rules.enumeration, ColumnCheck::Enum(allowed));
         }
         if let Some(range) = &rules.range {
-            let bounds = Bounds::parse(range, ty).map_err(|error| wrong(error.to_string()))?;
+            let bounds =
+                ColumnBounds::parse(range, ty).map_err(|error| wrong(error.to_string()))?;
             add(
                 "range",
                 range_title(name, range),
@@ -230,7 +231,7 @@ impl ContractRules {
         }
         if let Some((source, on_fail)) = &rules.matches {
             text_only("a pattern")?;
-            let pattern = Pattern::compile(source).map_err(|error| wrong(error.to_string()))?;
+            let pattern = RulePattern::compile(source).map_err(|error| wrong(error.to_string()))?;
             add(
                 "matches",
                 format!("{name} matches `{source}`"),
@@ -255,7 +256,7 @@ impl ContractRules {
         Ok(())
     }
 
-    fn add_key(&mut self, key: &Key, on_fail: OnFail) {
+    fn add_key(&mut self, key: &UniqueKey, on_fail: OnFail) {
         let columns = key.columns.join(", ");
         let title = match (key.primary, key.columns.len()) {
             (true, _) => format!("the key ({columns}) is unique"),
@@ -268,7 +269,7 @@ impl ContractRules {
             title,
             key.columns.clone(),
             on_fail,
-            Check::Set,
+            RuleCheck::Set,
         );
     }
 
@@ -278,7 +279,7 @@ impl ContractRules {
         title: String,
         columns: Vec<String>,
         on_fail: OnFail,
-        check: Check,
+        check: RuleCheck,
     ) {
         self.rules.push(RuleInfo {
             id,
@@ -322,7 +323,7 @@ fn length_title(name: &str, range: &ValueRange) -> String {
 
 /// Returns the minimum and maximum length, both inclusive. If no length is allowed, the minimum is greater than the maximum.
 fn length(range: &ValueRange) -> Result<(usize, usize), EngineError> {
-    let Bounds::Whole { lo, hi } = Bounds::parse(range, &DataType::Int64)? else {
+    let ColumnBounds::Whole { lo, hi } = ColumnBounds::parse(range, &DataType::Int64)? else {
         return Ok((0, usize::MAX));
     };
     if hi < 0 {

@@ -9,7 +9,7 @@ use runi_model::types::DataType;
 use rustc_hash::FxHashSet;
 
 /// The allowed texts in the values of a type.
-pub(super) enum Allowed {
+pub(super) enum AllowedValues {
     Texts(FxHashSet<String>),
     /// Of the items of a list.
     Items(Box<Self>),
@@ -19,7 +19,7 @@ pub(super) enum Allowed {
     Entries(Vec<(usize, Self)>),
 }
 
-impl Allowed {
+impl AllowedValues {
     /// `None` if the type has no `enum(…)`.
     pub(super) fn of(ty: &DataType) -> Option<Self> {
         let parts = |types: &mut dyn Iterator<Item = &DataType>| {
@@ -74,7 +74,7 @@ impl Allowed {
 
 /// The rows in which a part has another text.
 fn any(
-    parts: &[(usize, Allowed)],
+    parts: &[(usize, AllowedValues)],
     columns: &[ArrayRef],
     rows: usize,
 ) -> Result<BooleanBuffer, EngineError> {
@@ -140,7 +140,7 @@ mod tests {
             .unwrap();
 
         let rows = |array: &ArrayRef| {
-            Allowed::of(&map)
+            AllowedValues::of(&map)
                 .unwrap()
                 .violations(array)
                 .unwrap()
@@ -149,6 +149,6 @@ mod tests {
         };
         assert_eq!(rows(batch.column(0)), [false, true, false, false]);
         assert_eq!(rows(&batch.column(0).slice(1, 2)), [true, false]);
-        assert!(Allowed::of(&DataType::List(Box::new(DataType::String))).is_none());
+        assert!(AllowedValues::of(&DataType::List(Box::new(DataType::String))).is_none());
     }
 }

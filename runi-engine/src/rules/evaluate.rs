@@ -1,9 +1,9 @@
 //! Checks the rules of a contract on a batch.
 
 use super::column_at;
-use super::compile::{Check, ColumnCheck, ContractRules};
+use super::compile::{ColumnCheck, ContractRules, RuleCheck};
 use super::text::failing;
-use super::verdicts::Verdicts;
+use super::verdicts::RuleVerdicts;
 use crate::error::EngineError;
 use arrow::array::{Array, RecordBatch};
 use arrow::buffer::BooleanBuffer;
@@ -14,7 +14,7 @@ use runi_sql::QueryError;
 use rustc_hash::FxHashMap;
 
 /// The rows whose cell could not be parsed, by column.
-type Unparsed<'a> = FxHashMap<usize, &'a BooleanBuffer>;
+type UnparsedCells<'a> = FxHashMap<usize, &'a BooleanBuffer>;
 
 impl ContractRules {
     /// Returns the rules that each row violates. `failures` are the cells that could not be parsed: they violate `type`, but not also
@@ -28,9 +28,9 @@ impl ContractRules {
         &self,
         batch: &RecordBatch,
         failures: &[CellFailures],
-    ) -> Result<Verdicts, EngineError> {
-        let mut verdicts = Verdicts::new(self.rules.len(), batch.num_rows());
-        let unparsed: Unparsed<'_> = failures
+    ) -> Result<RuleVerdicts, EngineError> {
+        let mut verdicts = RuleVerdicts::new(self.rules.len(), batch.num_rows());
+        let unparsed: UnparsedCells<'_> = failures
             .iter()
             .map(|failure| (failure.column, &failure.rows))
             .collect();
@@ -45,14 +45,14 @@ impl ContractRules {
 
 /// The rows that violate one rule; `None` means none.
 fn violations(
-    check: &Check,
+    check: &RuleCheck,
     batch: &RecordBatch,
-    unparsed: &Unparsed<'_>,
+    unparsed: &UnparsedCells<'_>,
 ) -> Result<Option<BooleanBuffer>, EngineError> {
     let (column, check) = match check {
-        Check::Column(column, check) => (column, check),
-        Check::Predicate(condition) => return condition_violations(condition, batch).map(Some),
-        Check::Set => return Ok(None),
+        RuleCheck::Column(column, check) => (column, check),
+        RuleCheck::Predicate(condition) => return condition_violations(condition, batch).map(Some),
+        RuleCheck::Set => return Ok(None),
     };
 
     let values = || column_at(batch, *column, "cannot check a contract");

@@ -1,6 +1,6 @@
 //! Explains why a row violates a rule.
 
-use super::compile::{Check, ContractRules};
+use super::compile::{ContractRules, RuleCheck};
 use arrow::array::RecordBatch;
 use runi_io::canonical;
 use rustc_hash::FxHashSet;
@@ -58,7 +58,7 @@ impl ContractRules {
 
     /// The error of a condition that cannot be evaluated for a row.
     fn condition_error(&self, rule: usize, batch: &RecordBatch, row: usize) -> Option<String> {
-        let Some(Check::Predicate(condition)) =
+        let Some(RuleCheck::Predicate(condition)) =
             self.checks.get(rule).filter(|_| row < batch.num_rows())
         else {
             return None;

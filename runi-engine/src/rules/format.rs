@@ -6,10 +6,10 @@ use serde::de::IgnoredAny;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// Whether a text has the format.
-pub(crate) type Format = fn(&str) -> bool;
+pub(crate) type FormatPredicate = fn(&str) -> bool;
 
 /// All formats: the name, a phrase that completes the sentence "the value is …", and the check.
-pub const FORMATS: &[(&str, &str, Format)] = &[
+pub const FORMATS: &[(&str, &str, FormatPredicate)] = &[
     ("email", "an email address", email),
     ("uuid", "a UUID", uuid),
     ("uri", "an absolute URI", uri),
@@ -43,7 +43,9 @@ pub const FORMATS: &[(&str, &str, Format)] = &[
     ("sin", "a Canadian social insurance number", sin),
 ];
 
-pub(super) fn find_format(name: &str) -> Option<&'static (&'static str, &'static str, Format)> {
+pub(super) fn find_format(
+    name: &str,
+) -> Option<&'static (&'static str, &'static str, FormatPredicate)> {
     FORMATS.iter().find(|(known, ..)| *known == name)
 }
 

@@ -10,14 +10,14 @@ use runi_model::scalar::Duration;
 
 /// The newest value so far, in milliseconds. Timestamps without a time zone are in UTC, and dates mean midnight in UTC.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Newest {
+pub struct NewestTimestamp {
     column: String,
     at: Option<i64>,
 }
 
 /// The age of a source, and the age that its contract allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Age {
+pub struct SourceAge {
     /// The newest value; `None` if there are no values.
     pub newest: Option<DateTime<Utc>>,
     /// The age at the start of the run in milliseconds. Negative for values in the future.
@@ -25,7 +25,7 @@ pub struct Age {
     pub allowed: Duration,
 }
 
-impl Age {
+impl SourceAge {
     /// Whether the source is fresh. A source without values is not fresh.
     #[must_use]
     pub fn holds(&self) -> bool {
@@ -34,7 +34,7 @@ impl Age {
     }
 }
 
-impl Newest {
+impl NewestTimestamp {
     #[must_use]
     pub fn new(column: &str) -> Self {
         Self {
@@ -48,7 +48,7 @@ impl Newest {
     /// # Errors
     /// When the column does not exist, or is neither a timestamp nor a date.
     pub fn add(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        let wrong = |message: String| EngineError::Engine {
+        let wrong = |message: String| EngineError::Other {
             context: "cannot check freshness".to_owned(),
             message,
         };
@@ -68,7 +68,7 @@ impl Newest {
             }
         };
         let millis = cast(column, &DataType::Timestamp(TimeUnit::Millisecond, zone))
-            .map_err(EngineError::engine("cannot check freshness"))?;
+            .map_err(EngineError::context("cannot check freshness"))?;
 
         self.at = self
             .at
@@ -78,8 +78,8 @@ impl Newest {
 
     /// The age at `now`, which must be the start of the run.
     #[must_use]
-    pub fn age(&self, now: DateTime<Utc>, allowed: Duration) -> Age {
-        Age {
+    pub fn age(&self, now: DateTime<Utc>, allowed: Duration) -> SourceAge {
+        SourceAge {
             newest: self.at.and_then(DateTime::from_timestamp_millis),
             observed_ms: self.at.map(|at| now.timestamp_millis().saturating_sub(at)),
             allowed,

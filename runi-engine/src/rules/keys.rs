@@ -1,20 +1,20 @@
 //! `@key` and `@unique`: no two rows of a source have the same values in these columns.
 //!
 //! A [`KeyCollector`] collects the identity and the position of every row, in limited memory. [`KeyCollector::finish`] keeps only the
-//! identities that occur more than once. [`Duplicates::mark`] then finds their rows in a second pass over the batches. Rows with a null in
+//! identities that occur more than once. [`DuplicateKeys::mark`] then finds their rows in a second pass over the batches. Rows with a null in
 //! the key pass, but a `@key` makes its columns `required`, which is a separate rule.
 //!
 //! Identities are exact for keys of at most 16 bytes (integers, dates, decimals, timestamps). Other keys have 128 bits of a BLAKE3 hash:
 //! among 10⁹ different keys, the probability of a collision is 1.5 · 10⁻²¹.
 
-use super::verdicts::Verdicts;
+use super::verdicts::RuleVerdicts;
 use crate::error::EngineError;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::SchemaRef;
 use rayon::prelude::*;
-use runi_io::keys::{Entries, Identities, PARTITIONS, Partitions, ranks};
-use runi_model::contract::{Duplicates as Policy, Key};
+use runi_io::keys::{KeyIdentities, KeyPartitions, PARTITIONS, PartitionEntries, ranks};
+use runi_model::contract::{DuplicatePolicy as Policy, UniqueKey};
 use runi_model::lock;
 use rustc_hash::FxHashMap;
 use std::path::Path;
@@ -25,12 +25,12 @@ pub(crate) const BUDGET: usize = 48 << 20;
 
 /// The position of a batch in its source: row `i` of the batch is row `first + i` of chunk `seq`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
+pub struct BatchPosition {
     seq: u64,
     first: usize,
 }
 
-impl Position {
+impl BatchPosition {
     /// The batch starts at row `first` of chunk `seq`.
     #[must_use]
     pub fn new(seq: u64, first: usize) -> Self {
@@ -49,7 +49,7 @@ impl Position {
                 "the source is too large: chunk {} has {} rows",
                 self.seq, rows
             );
-            return Err(EngineError::Engine {
+            return Err(EngineError::Other {
                 context: "cannot check a key".to_owned(),
                 message,
             });
@@ -64,14 +64,14 @@ const AT_ONCE: usize = 4;
 /// Collects the keys of a source. Several threads can add them.
 pub struct KeyCollector {
     columns: Arc<KeyColumns>,
-    partitions: Mutex<Partitions>,
+    partitions: Mutex<KeyPartitions>,
     policy: Policy,
     /// The column that decides which duplicate is kept.
     order: Option<String>,
 }
 
 /// The keys that occur more than once.
-pub struct Duplicates {
+pub struct DuplicateKeys {
     columns: Arc<KeyColumns>,
     /// The position of the row that is kept of each identity.
     found: FxHashMap<u128, u64>,
@@ -80,7 +80,7 @@ pub struct Duplicates {
 
 struct KeyColumns {
     names: Vec<String>,
-    identities: Identities,
+    identities: KeyIdentities,
 }
 
 impl KeyCollector {
@@ -89,7 +89,7 @@ impl KeyCollector {
     ///
     /// # Errors
     /// When a column is not in the schema, or its type cannot be compared.
-    pub fn new(key: &Key, schema: &SchemaRef, dir: &Path) -> Result<Self, EngineError> {
+    pub fn new(key: &UniqueKey, schema: &SchemaRef, dir: &Path) -> Result<Self, EngineError> {
         Self::with_budget(key, schema, dir, BUDGET)
     }
 
@@ -98,7 +98,7 @@ impl KeyCollector {
     /// # Errors
     /// As [`KeyCollector::new`].
     pub fn with_budget(
-        key: &Key,
+        key: &UniqueKey,
         schema: &SchemaRef,
         dir: &Path,
         budget: usize,
@@ -110,17 +110,17 @@ impl KeyCollector {
         });
         let types = types
             .collect::<Result<_, _>>()
-            .map_err(EngineError::engine("cannot check a key"))?;
+            .map_err(EngineError::context("cannot check a key"))?;
 
         let columns = KeyColumns {
             names: key.columns.clone(),
-            identities: Identities::new(types)?,
+            identities: KeyIdentities::new(types)?,
         };
         let order = key
             .order
             .clone()
             .filter(|_| key.duplicates != Policy::RejectAll);
-        let partitions = Partitions::new(1 + usize::from(order.is_some()), budget, dir);
+        let partitions = KeyPartitions::new(1 + usize::from(order.is_some()), budget, dir);
 
         Ok(Self {
             columns: Arc::new(columns),
@@ -144,7 +144,7 @@ impl KeyCollector {
         &self,
         batch: &RecordBatch,
         invalid: Option<&BooleanBuffer>,
-        at: Position,
+        at: BatchPosition,
     ) -> Result<(), EngineError> {
         let first_row = at.first_row(batch.num_rows())?;
         let invalid = invalid.filter(|_| self.ignores_invalid());
@@ -174,7 +174,7 @@ impl KeyCollector {
     ///
     /// # Errors
     /// When a temporary file cannot be read.
-    pub fn finish(&self) -> Result<Duplicates, EngineError> {
+    pub fn finish(&self) -> Result<DuplicateKeys, EngineError> {
         let mut partitions = lock(&self.partitions);
         let mut found = FxHashMap::default();
         for first in (0..PARTITIONS).step_by(AT_ONCE) {
@@ -188,7 +188,7 @@ impl KeyCollector {
             );
         }
         partitions.remove_file();
-        Ok(Duplicates {
+        Ok(DuplicateKeys {
             columns: Arc::clone(&self.columns),
             found,
             policy: self.policy,
@@ -197,7 +197,7 @@ impl KeyCollector {
 }
 
 /// The identities that occur more than once, and the position of the row that is kept of each.
-fn repeated(entries: &Entries, policy: Policy) -> FxHashMap<u128, u64> {
+fn repeated(entries: &PartitionEntries, policy: Policy) -> FxHashMap<u128, u64> {
     // Sorting is faster than a hash map, and nobody can choose keys that take long.
     let mut sorted: Vec<u128> = entries.iter().map(|(identity, _)| identity).collect();
     sorted.sort_unstable();
@@ -233,11 +233,11 @@ fn repeated(entries: &Entries, policy: Policy) -> FxHashMap<u128, u64> {
 
 fn column<'b>(batch: &'b RecordBatch, name: &str) -> Result<&'b ArrayRef, EngineError> {
     batch.column_by_name(name).ok_or_else(|| {
-        EngineError::engine("cannot check a key")(format!("the batch has no column `{name}`"))
+        EngineError::context("cannot check a key")(format!("the batch has no column `{name}`"))
     })
 }
 
-impl Duplicates {
+impl DuplicateKeys {
     /// The number of keys that occur more than once.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -258,8 +258,8 @@ impl Duplicates {
     pub fn mark(
         &self,
         batch: &RecordBatch,
-        at: Position,
-        verdicts: &mut Verdicts,
+        at: BatchPosition,
+        verdicts: &mut RuleVerdicts,
         bit: usize,
     ) -> Result<(), EngineError> {
         if self.found.is_empty() {

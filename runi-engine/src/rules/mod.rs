@@ -1,7 +1,7 @@
 //! Contract rules, compiled to one bit per rule and row.
 //!
 //! [`ContractRules`] checks all rules that need only one row: types, required values, ranges, lengths, patterns, formats, enumerations and
-//! `@rule` expressions. [`keys`] and [`references`] check rules that need several rows, and set their bits in the same [`Verdicts`] later.
+//! `@rule` expressions. [`keys`] and [`references`] check rules that need several rows, and set their bits in the same [`RuleVerdicts`] later.
 //! [`freshness`] checks the age of a source.
 //!
 //! Null passes every rule except `required`.
@@ -20,18 +20,18 @@ pub mod references;
 mod text;
 mod verdicts;
 
-pub use bounds::Bounds;
+pub use bounds::ColumnBounds;
 pub use compile::ContractRules;
 pub use format::{FORMATS, luhn_sum, mod97};
 pub use iso_codes::{COUNTRIES, CURRENCIES};
-pub use verdicts::{RuleMask, Verdicts};
+pub use verdicts::{RuleMask, RuleVerdicts};
 
 use crate::error::EngineError;
 use arrow::array::{ArrayRef, RecordBatch};
 use runi_model::contract::OnFail;
 use runi_sql::CompiledExpr;
 
-/// A rule of a contract. It has one bit in [`Verdicts`].
+/// A rule of a contract. It has one bit in [`RuleVerdicts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleInfo {
     /// The kind: `type`, `required`, `enum`, `range`, `length`, `matches`, `format`, `unique`, `key`, `references` or `rule`.
@@ -69,7 +69,7 @@ pub(crate) fn column_at<'a>(
     batch
         .columns()
         .get(index)
-        .ok_or_else(|| EngineError::Engine {
+        .ok_or_else(|| EngineError::Other {
             context: context.to_owned(),
             message: format!(
                 "the batch has only {} columns, but column {} is needed",

@@ -8,16 +8,16 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 use std::sync::OnceLock;
 
 #[derive(Debug)]
-pub(crate) struct Pattern {
+pub(crate) struct RulePattern {
     source: String,
     /// Compiled for the first value that needs it, because this takes long for a large pattern. `None` only if it were invalid.
     regex: OnceLock<Option<Regex>>,
-    runs: Option<Vec<Run>>,
+    runs: Option<Vec<ByteClassRun>>,
 }
 
 /// `min` to `max` bytes of one class.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Run {
+struct ByteClassRun {
     class: ByteSet,
     min: usize,
     max: usize,
@@ -33,7 +33,7 @@ impl ByteSet {
     }
 }
 
-impl Pattern {
+impl RulePattern {
     /// Compiles a pattern that must match whole values.
     pub(crate) fn compile(pattern: &str) -> Result<Self, regex::Error> {
         runi_model::pattern::check(pattern)?;
@@ -62,7 +62,7 @@ impl Pattern {
 }
 
 /// Matches greedily, without backtracking. [`runs`] only returns patterns for which this is correct.
-fn match_runs(runs: &[Run], mut text: &[u8]) -> bool {
+fn match_runs(runs: &[ByteClassRun], mut text: &[u8]) -> bool {
     for run in runs {
         let length = text
             .iter()
@@ -78,7 +78,7 @@ fn match_runs(runs: &[Run], mut text: &[u8]) -> bool {
 }
 
 /// Converts a pattern to runs of ASCII classes. `None` if it is not that simple, or if greedy matching would be wrong.
-fn runs(hir: &Hir) -> Option<Vec<Run>> {
+fn runs(hir: &Hir) -> Option<Vec<ByteClassRun>> {
     let mut out = Vec::new();
     flatten(hir, &mut out)?;
     // A run of variable length must not consume characters that a later run needs. So it must have no characters in common with the
@@ -99,7 +99,7 @@ fn runs(hir: &Hir) -> Option<Vec<Run>> {
     Some(out)
 }
 
-fn flatten(hir: &Hir, out: &mut Vec<Run>) -> Option<()> {
+fn flatten(hir: &Hir, out: &mut Vec<ByteClassRun>) -> Option<()> {
     match hir.kind() {
         HirKind::Empty => {}
         HirKind::Literal(literal) => {
@@ -107,14 +107,14 @@ fn flatten(hir: &Hir, out: &mut Vec<Run>) -> Option<()> {
                 if !byte.is_ascii() {
                     return None;
                 }
-                out.push(Run {
+                out.push(ByteClassRun {
                     class: ByteSet(1 << byte),
                     min: 1,
                     max: 1,
                 });
             }
         }
-        HirKind::Class(class) => out.push(Run {
+        HirKind::Class(class) => out.push(ByteClassRun {
             class: ascii(class),
             min: 1,
             max: 1,
@@ -128,7 +128,7 @@ fn flatten(hir: &Hir, out: &mut Vec<Run>) -> Option<()> {
             if single.min != 1 || single.max != 1 {
                 return None;
             }
-            out.push(Run {
+            out.push(ByteClassRun {
                 class: single.class,
                 min: repetition.min as usize,
                 max: repetition.max.map_or(usize::MAX, |max| max as usize),
@@ -177,20 +177,26 @@ mod tests {
             "(x)(y){3}",
             "",
         ] {
-            assert!(Pattern::compile(simple).unwrap().runs.is_some(), "{simple}");
+            assert!(
+                RulePattern::compile(simple).unwrap().runs.is_some(),
+                "{simple}"
+            );
         }
         for other in ["a|bc", "[a-z]*a", "(ab)+", "[a-z]?[a-c]?b", r"^a", r"\bx"] {
-            assert!(Pattern::compile(other).unwrap().runs.is_none(), "{other}");
+            assert!(
+                RulePattern::compile(other).unwrap().runs.is_none(),
+                "{other}"
+            );
         }
     }
 
     #[test]
     fn the_whole_value_must_match() {
-        let either = Pattern::compile("a|bc").unwrap();
+        let either = RulePattern::compile("a|bc").unwrap();
         assert!(either.matches("a") && either.matches("bc"));
         assert!(!either.matches("ac") && !either.matches("a\n") && !either.matches("abc"));
-        assert!(Pattern::compile(r"\d").unwrap().matches("٣"));
-        assert!(Pattern::compile("a)|(?:b").is_err());
+        assert!(RulePattern::compile(r"\d").unwrap().matches("٣"));
+        assert!(RulePattern::compile("a)|(?:b").is_err());
     }
 
     proptest! {
@@ -200,7 +206,7 @@ mod tests {
             text in "[a-dé3]{0,8}",
         ) {
             let source: String = parts.iter().map(|(class, times)| format!("{class}{times}")).collect();
-            let pattern = Pattern::compile(&source).unwrap();
+            let pattern = RulePattern::compile(&source).unwrap();
             prop_assert_eq!(pattern.matches(&text), pattern.regex_matches(&text), "{} on {:?}", source, text);
         }
     }

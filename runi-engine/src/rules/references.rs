@@ -7,18 +7,18 @@
 //! [`mark_self_references`] finds the largest set of rows in which every reference exists.
 
 use super::column_at;
-use super::verdicts::{RuleMask, Verdicts};
+use super::verdicts::{RuleMask, RuleVerdicts};
 use crate::error::EngineError;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::datatypes::DataType;
-use runi_io::keys::Identities;
+use runi_io::keys::KeyIdentities;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 const CONTEXT: &str = "cannot check a reference";
 
 /// The values of a referenced column.
 pub struct ReferenceSet {
-    identities: Identities,
+    identities: KeyIdentities,
     values: FxHashSet<u128>,
 }
 
@@ -29,7 +29,7 @@ impl ReferenceSet {
     /// When values of this type cannot be compared.
     pub fn new(ty: &DataType) -> Result<Self, EngineError> {
         Ok(Self {
-            identities: Identities::new(vec![ty.clone()])?,
+            identities: KeyIdentities::new(vec![ty.clone()])?,
             values: FxHashSet::default(),
         })
     }
@@ -68,7 +68,7 @@ impl ReferenceSet {
         &self,
         batch: &RecordBatch,
         column: usize,
-        verdicts: &mut Verdicts,
+        verdicts: &mut RuleVerdicts,
         bit: usize,
     ) -> Result<(), EngineError> {
         let values = column_at(batch, column, CONTEXT)?;
@@ -99,7 +99,7 @@ pub struct SelfReference {
 }
 
 /// The data of one reference for all rows.
-struct Links {
+struct ReferenceLinks {
     bit: usize,
     /// Whether a row that violates the reference is invalid.
     invalidates: bool,
@@ -121,7 +121,7 @@ struct Links {
 /// # Errors
 /// When a column does not exist, or its type cannot be compared.
 pub fn mark_self_references(
-    batches: &mut [(&RecordBatch, &mut Verdicts)],
+    batches: &mut [(&RecordBatch, &mut RuleVerdicts)],
     references: &[SelfReference],
     invalidating: &RuleMask,
 ) -> Result<(), EngineError> {
@@ -145,7 +145,7 @@ pub fn mark_self_references(
     let links = references
         .iter()
         .map(|reference| links(batches, *reference, invalidating, &valid));
-    let mut links = links.collect::<Result<Vec<Links>, EngineError>>()?;
+    let mut links = links.collect::<Result<Vec<ReferenceLinks>, EngineError>>()?;
 
     // Rows that became invalid, but whose referrers were not checked yet.
     let mut invalid: Vec<usize> = Vec::new();
@@ -198,12 +198,12 @@ pub fn mark_self_references(
 }
 
 fn links(
-    batches: &[(&RecordBatch, &mut Verdicts)],
+    batches: &[(&RecordBatch, &mut RuleVerdicts)],
     reference: SelfReference,
     invalidating: &RuleMask,
     valid: &[bool],
-) -> Result<Links, EngineError> {
-    let mut links = Links {
+) -> Result<ReferenceLinks, EngineError> {
+    let mut links = ReferenceLinks {
         bit: reference.bit,
         invalidates: invalidating.contains(reference.bit),
         targets: Vec::with_capacity(valid.len()),
@@ -215,7 +215,7 @@ fn links(
     let Some((first, _)) = batches.first() else {
         return Ok(links);
     };
-    let identities = Identities::new(vec![
+    let identities = KeyIdentities::new(vec![
         column_at(first, reference.target, CONTEXT)?
             .data_type()
             .clone(),

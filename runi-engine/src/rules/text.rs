@@ -28,7 +28,7 @@ pub(crate) fn failing(
         DataType::Dictionary(_, _) => return failing_dictionary(array, passes),
         _ => {
             let text = cast(array, &DataType::Utf8View)
-                .map_err(EngineError::engine("cannot read a column as text"))?;
+                .map_err(EngineError::context("cannot read a column as text"))?;
             failing_views(text.as_string_view(), passes)
         }
     };

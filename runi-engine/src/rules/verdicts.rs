@@ -4,7 +4,7 @@ use arrow::buffer::BooleanBuffer;
 
 /// The rules that each row of a batch violates. The bits of a row are next to each other, so that valid rows can be found fast.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verdicts {
+pub struct RuleVerdicts {
     rules: usize,
     rows: usize,
     /// The number of 64-bit words per row.
@@ -48,7 +48,7 @@ impl RuleMask {
     }
 }
 
-impl Verdicts {
+impl RuleVerdicts {
     /// Creates the result for `rows` rows that violate none of `rules` rules.
     #[must_use]
     pub fn new(rules: usize, rows: usize) -> Self {

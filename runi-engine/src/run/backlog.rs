@@ -6,7 +6,7 @@
 
 use arrow::array::RecordBatch;
 use arrow::buffer::Buffer;
-use runi_io::batches::{Footprint, buffers};
+use runi_io::batches::{MemoryFootprint, buffers};
 use runi_model::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -17,22 +17,24 @@ const MAX_BYTES: usize = 64 << 20;
 
 /// The rows of a source that wait for its outputs.
 #[derive(Debug, Default)]
-pub(crate) struct Backlog {
-    state: Mutex<State>,
+pub(crate) struct SourceBacklog {
+    state: Mutex<BacklogState>,
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    all: Footprint,
+struct BacklogState {
+    all: MemoryFootprint,
     /// The waiting rows of each piece that a worker has not completed yet.
-    pieces: BTreeMap<u64, Footprint>,
+    pieces: BTreeMap<u64, MemoryFootprint>,
 }
 
-impl Backlog {
+impl SourceBacklog {
     /// Starts a piece. It ends when the result is dropped.
     pub(crate) fn start(self: &Arc<Self>, seq: u64) -> StartedPiece {
-        lock(&self.state).pieces.insert(seq, Footprint::default());
+        lock(&self.state)
+            .pieces
+            .insert(seq, MemoryFootprint::default());
         StartedPiece {
             backlog: Arc::clone(self),
             seq,
@@ -57,7 +59,7 @@ impl Backlog {
 
 /// A piece that a worker processes.
 pub(crate) struct StartedPiece {
-    backlog: Arc<Backlog>,
+    backlog: Arc<SourceBacklog>,
     seq: u64,
 }
 
@@ -92,7 +94,7 @@ impl Drop for StartedPiece {
 /// The memory of rows that wait for an output.
 #[derive(Debug)]
 pub(crate) struct HeldMemory {
-    backlog: Arc<Backlog>,
+    backlog: Arc<SourceBacklog>,
     seq: u64,
     buffers: Vec<Buffer>,
 }
@@ -122,7 +124,7 @@ mod tests {
             Arc::new(Int64Array::from(vec![0; MAX_BYTES / 8 + 1])) as _,
         )])
         .unwrap();
-        let backlog = Arc::new(Backlog::default());
+        let backlog = Arc::new(SourceBacklog::default());
         let (first, second) = (backlog.start(0), backlog.start(1));
         let held = backlog.hold(1, std::slice::from_ref(&large));
         first.wait().await;

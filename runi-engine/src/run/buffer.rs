@@ -5,10 +5,10 @@
 
 use super::spool::SpoolWriter;
 use crate::error::EngineError;
-use crate::rules::Verdicts;
-use crate::rules::keys::Position;
-use runi_io::batches::Footprint;
-use runi_io::rows::Rows;
+use crate::rules::RuleVerdicts;
+use crate::rules::keys::BatchPosition;
+use runi_io::batches::MemoryFootprint;
+use runi_io::rows::RowBatch;
 use std::path::Path;
 
 /// The limit for rows in memory, in bytes.
@@ -16,19 +16,19 @@ const IN_MEMORY: usize = 128 << 20;
 
 /// A waiting batch.
 pub(crate) struct BufferedBatch {
-    pub(crate) position: Position,
-    pub(crate) rows: Rows,
+    pub(crate) position: BatchPosition,
+    pub(crate) rows: RowBatch,
     /// The violated rules of each row. `None` after a spool.
-    pub(crate) verdicts: Option<Verdicts>,
+    pub(crate) verdicts: Option<RuleVerdicts>,
 }
 
 /// All waiting batches of a stage.
 #[derive(Default)]
 pub(crate) struct RowBuffer {
     memory: Vec<BufferedBatch>,
-    used: Footprint,
+    used: MemoryFootprint,
     spool: Option<SpoolWriter>,
-    spooled: Vec<Position>,
+    spooled: Vec<BatchPosition>,
 }
 
 impl RowBuffer {
@@ -53,7 +53,7 @@ impl RowBuffer {
                 self.spooled.push(buffered.position);
             }
         }
-        self.used = Footprint::default();
+        self.used = MemoryFootprint::default();
         Ok(())
     }
 
@@ -67,7 +67,7 @@ impl RowBuffer {
         self,
         take: &mut dyn FnMut(BufferedBatch) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
-        let mut order: Vec<(Position, usize)> = self
+        let mut order: Vec<(BatchPosition, usize)> = self
             .spooled
             .iter()
             .enumerate()
@@ -87,10 +87,10 @@ impl RowBuffer {
                 }
                 let batch = spool
                     .batch(index)
-                    .map_err(EngineError::engine("cannot read a spool file"))?;
+                    .map_err(EngineError::context("cannot read a spool file"))?;
                 take(BufferedBatch {
                     position,
-                    rows: Rows {
+                    rows: RowBatch {
                         batch,
                         origin: None,
                     },

@@ -1,19 +1,19 @@
 //! Compiles a pipeline to trees of stages, and connects the trees with feeds.
 
+use super::checkpoint::ResumePoint;
 use super::context::RunContext;
-use super::contract_stage::{Availability, ContractStage, SharedSet};
+use super::contract_stage::{ContractStage, ReferenceAvailability, SharedSet};
 use super::executor::TreeInput;
 use super::feed_writer::FeedWriter;
 use super::layout::{PipelineLayout, children, is_queried, source_with_contract};
-use super::meter::Meter;
-use super::position::Start;
+use super::meter::StageMeter;
 use super::query::QueryPlan;
-use super::since::Greatest;
+use super::since::CursorMaximum;
 use super::sink_stage::{CompiledRoute, SinkStage};
 use super::slices::RemoteQuery;
 use super::step_stage::StepStage;
-use super::tree::{BufferedContract, NodeStage, ReferenceCollector, Tree};
-use super::unstorable::Unstorable;
+use super::tree::{BufferedContract, NodeStage, ReferenceCollector, StageTree};
+use super::unstorable::StorabilityCheck;
 use crate::error::EngineError;
 use crate::mask::{MaskKeys, MaskPlan};
 use arrow::datatypes::SchemaRef;
@@ -24,12 +24,12 @@ use runi_io::source::{OpenSource, ReadOptions, SourceSpec};
 use runi_io::types::to_arrow_schema;
 use runi_model::contract::OnFail;
 use runi_model::ir::{
-    Condition, ContractBinding, METADATA, Node, NodeId, NodeKind, Pipeline, QueryNode, Route,
-    RowsNode, SinkColumn, SinkNode, SourceNode,
+    ContractBinding, METADATA, NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, RowCondition,
+    RowRoute, RowsNode, SinkColumn, SinkNode, SourceNode,
 };
 use runi_model::record::StageKind;
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use runi_model::types::{DataType, TimeUnit};
 use runi_sql::QuerySession;
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ pub(crate) type ReferenceSets = BTreeMap<(usize, String), (SharedSet, NodeId)>;
 
 pub(crate) struct CompiledPipeline {
     pub(crate) layout: PipelineLayout,
-    pub(crate) trees: Vec<Tree>,
+    pub(crate) trees: Vec<StageTree>,
     /// The input of each tree.
     pub(crate) inputs: Vec<TreeInput>,
     pub(crate) feeds: BTreeMap<NodeId, FeedWriter>,
@@ -112,7 +112,7 @@ fn open_batch_sources(
             (Err(StorageError::NoInput { .. }), Some(contract))
                 if source.only_new
                     && !source.location.format.is_table()
-                    && context.start.as_ref().is_some_and(Start::is_later) =>
+                    && context.start.as_ref().is_some_and(ResumePoint::is_later) =>
             {
                 OpenSource::empty(contract)
             }
@@ -132,7 +132,7 @@ pub(crate) fn build(
     sources: BTreeMap<NodeId, OpenSource>,
     workers: usize,
 ) -> Result<CompiledPipeline, EngineError> {
-    let mut builder = Builder {
+    let mut builder = ExecutorBuilder {
         pipeline,
         context,
         session,
@@ -153,7 +153,7 @@ pub(crate) fn build(
         builder.tree(tree)?;
     }
 
-    let Builder {
+    let ExecutorBuilder {
         mut compiled,
         schemas,
         ..
@@ -174,7 +174,7 @@ pub(crate) fn build(
     Ok(compiled)
 }
 
-struct Builder<'a> {
+struct ExecutorBuilder<'a> {
     pipeline: &'a Pipeline,
     context: &'a RunContext,
     session: &'a QuerySession,
@@ -191,7 +191,7 @@ struct Builder<'a> {
 /// The parts of a [`NodeStage`] that depend on the kind of the node.
 struct CompiledNode {
     schema: SchemaRef,
-    meter: Arc<Meter>,
+    meter: Arc<StageMeter>,
     step: Option<StepStage>,
     contract: Option<BufferedContract>,
 }
@@ -200,7 +200,7 @@ fn missing(what: &str) -> EngineError {
     EngineError::bug("cannot prepare the run", format!("{what} is missing"))
 }
 
-impl Builder<'_> {
+impl ExecutorBuilder<'_> {
     fn tree(&mut self, index: usize) -> Result<(), EngineError> {
         let layout = self
             .compiled
@@ -213,7 +213,7 @@ impl Builder<'_> {
         for id in nodes {
             stages.insert(id, self.node(id)?);
         }
-        self.compiled.trees.push(Tree { root, stages });
+        self.compiled.trees.push(StageTree { root, stages });
         Ok(())
     }
 
@@ -249,7 +249,7 @@ impl Builder<'_> {
         let checks = self.checks(node, &schema)?;
         let mut sinks = Vec::new();
         for (index, sink) in pipeline.sinks.iter().enumerate() {
-            if sink.input == id && sink.route != Route::Invalid {
+            if sink.input == id && sink.route != RowRoute::Invalid {
                 sinks.push(self.sink(index, sink, &schema, &node.sensitive)?);
             }
         }
@@ -270,7 +270,11 @@ impl Builder<'_> {
         })
     }
 
-    fn source(&mut self, node: &Node, source: &SourceNode) -> Result<CompiledNode, EngineError> {
+    fn source(
+        &mut self,
+        node: &PipelineNode,
+        source: &SourceNode,
+    ) -> Result<CompiledNode, EngineError> {
         let OpenSource {
             schema,
             rows,
@@ -302,7 +306,7 @@ impl Builder<'_> {
                 contract.stage.greatest = source
                     .since
                     .as_ref()
-                    .map(|since| Mutex::new(Greatest::new(&node.name, since, start)));
+                    .map(|since| Mutex::new(CursorMaximum::new(&node.name, since, start)));
                 contract.stage.repeated = self
                     .context
                     .stream
@@ -315,7 +319,7 @@ impl Builder<'_> {
 
         let meter = match &contract {
             Some(contract) => Arc::clone(&contract.stage.meter),
-            None => Arc::new(Meter::new(
+            None => Arc::new(StageMeter::new(
                 &node.name,
                 StageKind::Source,
                 Vec::new(),
@@ -330,7 +334,7 @@ impl Builder<'_> {
         })
     }
 
-    fn rows(&mut self, node: &Node, rows: &RowsNode) -> Result<CompiledNode, EngineError> {
+    fn rows(&mut self, node: &PipelineNode, rows: &RowsNode) -> Result<CompiledNode, EngineError> {
         let input = self
             .schemas
             .get(&rows.input)
@@ -364,13 +368,22 @@ impl Builder<'_> {
         })
     }
 
-    fn query(&mut self, node: &Node, query: &QueryNode) -> Result<CompiledNode, EngineError> {
+    fn query(
+        &mut self,
+        node: &PipelineNode,
+        query: &QueryNode,
+    ) -> Result<CompiledNode, EngineError> {
         let floor = query
             .min_group
             .iter()
             .map(|floor| format!("groups with fewer than {} `{}`", floor.size, floor.of))
             .collect();
-        let meter = Arc::new(Meter::new(&node.name, StageKind::Query, floor, Vec::new()));
+        let meter = Arc::new(StageMeter::new(
+            &node.name,
+            StageKind::Query,
+            floor,
+            Vec::new(),
+        ));
 
         let mut tables: Vec<(String, Arc<dyn TableProvider>)> = Vec::new();
         for (name, view) in &query.views {
@@ -452,13 +465,17 @@ impl Builder<'_> {
     }
 
     /// Compiles the `Then` conditions of the scenario for the rows that `node` sends to sinks.
-    fn checks(&self, node: &Node, schema: &SchemaRef) -> Result<Option<StepStage>, EngineError> {
+    fn checks(
+        &self,
+        node: &PipelineNode,
+        schema: &SchemaRef,
+    ) -> Result<Option<StepStage>, EngineError> {
         let checks = self
             .pipeline
             .checks
             .iter()
             .filter(|check| check.input == node.id);
-        let conditions: Vec<Condition> = checks.map(|check| check.condition.clone()).collect();
+        let conditions: Vec<RowCondition> = checks.map(|check| check.condition.clone()).collect();
         if conditions.is_empty() {
             return Ok(None);
         }
@@ -497,14 +514,14 @@ impl Builder<'_> {
             &mut self.compiled.reference_sets,
         );
         let mut find_references =
-            |contract: &str, column: &str| -> Option<(SharedSet, Availability)> {
+            |contract: &str, column: &str| -> Option<(SharedSet, ReferenceAvailability)> {
                 // If no source has the contract, the reference is not checked. The compiler has already warned about this.
                 let source = source_with_contract(pipeline, contract)?;
                 let tree = *layout.tree_of.get(source.index())?;
                 let available = match layout.tree_of.get(at.index()) == Some(&tree) {
-                    true if kind == StageKind::Source => Availability::SelfReference,
-                    true => Availability::After,
-                    false => Availability::Before,
+                    true if kind == StageKind::Source => ReferenceAvailability::SelfReference,
+                    true => ReferenceAvailability::After,
+                    false => ReferenceAvailability::Before,
                 };
                 let entry = sets
                     .entry((tree, column.to_owned()))
@@ -570,15 +587,20 @@ impl Builder<'_> {
         };
 
         let route = match &sink.route {
-            Route::All | Route::Invalid => CompiledRoute::All,
-            Route::Otherwise => CompiledRoute::Otherwise,
-            Route::When(sql) => {
+            RowRoute::All | RowRoute::Invalid => CompiledRoute::All,
+            RowRoute::Otherwise => CompiledRoute::Otherwise,
+            RowRoute::When(sql) => {
                 CompiledRoute::When(self.context.compile(sql, input, &self.pipeline.variables)?)
             }
         };
         let meter = match &contract {
             Some(contract) => Arc::clone(&contract.stage.meter),
-            None => Arc::new(Meter::new(name, StageKind::Sink, Vec::new(), Vec::new())),
+            None => Arc::new(StageMeter::new(
+                name,
+                StageKind::Sink,
+                Vec::new(),
+                Vec::new(),
+            )),
         };
 
         let delete = sink
@@ -586,7 +608,7 @@ impl Builder<'_> {
             .delete()
             .map(|sql| self.context.compile(sql, input, &self.pipeline.variables))
             .transpose()?;
-        let unstorable = Unstorable::of(&sink.location, &sink.columns, &schema);
+        let unstorable = StorabilityCheck::of(&sink.location, &sink.columns, &schema);
         let sensitive = sensitive.iter().cloned().collect();
 
         let started_at = self.context.evaluation.clock.0.timestamp_micros();
@@ -647,9 +669,9 @@ pub(crate) fn written_schema(sink: &SinkNode) -> SchemaRef {
 /// A step without actions, which only checks conditions.
 fn conditions_step(
     input: NodeId,
-    then: Vec<Condition>,
+    then: Vec<RowCondition>,
     on_fail: OnFail,
-    bindings: Bindings,
+    bindings: SqlBindings,
 ) -> RowsNode {
     RowsNode {
         input,

@@ -1,20 +1,20 @@
 //! Data that all stages of a run share.
 
-use super::position::Start;
-use super::slices::{Remote, StepSlice};
+use super::checkpoint::ResumePoint;
+use super::slices::{RemoteStep, StepSlice};
 use super::stream::StreamBatch;
 use crate::error::EngineError;
 use crate::mask::MaskKeys;
-use crate::quarantine::{Examples, QuarantineBuilder};
+use crate::quarantine::{QuarantineBuilder, QuarantineExamples};
 use arrow::datatypes::SchemaRef;
-use runi_io::commit::Claims;
+use runi_io::commit::OutputLocks;
 use runi_io::connector::Connectors;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::run_log::LastOutputs;
-use runi_io::source::{Comparison, ReadBefore};
+use runi_io::source::{ColumnComparison, ReadBefore};
 use runi_model::ir::{NodeId, SourceNode};
-use runi_model::sql::Bindings;
-use runi_sql::{CompiledExpr, DataFusionEngine, Evaluation};
+use runi_model::sql::SqlBindings;
+use runi_sql::{CompiledExpr, DataFusionEngine, EvaluationContext};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,23 +27,23 @@ pub(crate) struct RunContext {
     pub(crate) project: String,
     /// The sinks that add rows even if an earlier run has added them.
     pub(crate) again: BTreeSet<String>,
-    /// See [`Rerun::is_requested`](super::rerun::Rerun::is_requested).
+    /// See [`RerunMode::is_requested`](super::rerun::RerunMode::is_requested).
     pub(crate) anew: bool,
     /// `None` unless a source has `since=`.
-    pub(crate) start: Option<Start>,
+    pub(crate) start: Option<ResumePoint>,
     /// `None` unless the run is a batch of a stream.
     pub(crate) stream: Option<Arc<StreamBatch>>,
-    pub(crate) claims: Claims,
+    pub(crate) output_locks: OutputLocks,
     pub(crate) last_outputs: Arc<LastOutputs>,
     /// See [`SourceSpec::needed`](runi_io::source::SourceSpec::needed), by source.
-    pub(crate) needed_rows: BTreeMap<NodeId, Vec<Comparison>>,
+    pub(crate) needed_rows: BTreeMap<NodeId, Vec<ColumnComparison>>,
     pub(crate) root: PathBuf,
     pub(crate) spool_dir: PathBuf,
-    pub(crate) evaluation: Evaluation,
+    pub(crate) evaluation: EvaluationContext,
     pub(crate) slices: BTreeMap<String, StepSlice>,
     pub(crate) mask_keys: MaskKeys,
     pub(crate) raw_quarantine: bool,
-    pub(crate) examples: Arc<Examples>,
+    pub(crate) examples: Arc<QuarantineExamples>,
     /// Whether the run is added to the run log.
     pub(crate) recorded: bool,
     /// Which cells of the source records may be shown.
@@ -63,13 +63,13 @@ impl RunContext {
             .map(|start| &start.read)
     }
 
-    pub(crate) fn needed_rows(&self, source: NodeId) -> &[Comparison] {
+    pub(crate) fn needed_rows(&self, source: NodeId) -> &[ColumnComparison] {
         self.needed_rows.get(&source).map_or(&[], Vec::as_slice)
     }
 
     /// `None` if this process computes the step.
-    pub(crate) fn remote(&self, step: &str) -> Option<Remote> {
-        Some(Remote {
+    pub(crate) fn remote(&self, step: &str) -> Option<RemoteStep> {
+        Some(RemoteStep {
             step: step.to_owned(),
             slice: self.slices.get(step)?.clone(),
             evaluation: self.evaluation.clone(),
@@ -87,7 +87,7 @@ impl RunContext {
         &self,
         sql: &str,
         schema: &SchemaRef,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Result<CompiledExpr, EngineError> {
         Ok(DataFusionEngine::shared().compile(sql, schema, bindings, self.evaluation.clone())?)
     }

@@ -1,24 +1,24 @@
 //! Checks the rules, keys and references of a contract in one stage of a tree.
 
 use super::context::RunContext;
-use super::meter::Meter;
-use super::output::Output;
-use super::since::Greatest;
-use super::stream::Repeated;
+use super::meter::StageMeter;
+use super::output::PieceOutput;
+use super::since::CursorMaximum;
+use super::stream::RepeatedRows;
 use crate::error::EngineError;
-use crate::quarantine::Reason;
-use crate::rules::freshness::{Age, Newest};
-use crate::rules::keys::{self, Duplicates, KeyCollector, Position};
+use crate::quarantine::QuarantineReason;
+use crate::rules::freshness::{NewestTimestamp, SourceAge};
+use crate::rules::keys::{self, BatchPosition, DuplicateKeys, KeyCollector};
 use crate::rules::references::{ReferenceSet, SelfReference, mark_self_references};
-use crate::rules::{ContractRules, RuleMask, Verdicts};
+use crate::rules::{ContractRules, RuleMask, RuleVerdicts};
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::SchemaRef;
-use runi_io::rows::{CellFailures, DELETED, Rows};
+use runi_io::rows::{CellFailures, DELETED, RowBatch};
 use runi_model::contract::OnFail;
 use runi_model::ir::{ContractBinding, DELETED_FIELD};
 use runi_model::lock;
 use runi_model::record::StageKind;
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use rustc_hash::FxHashSet;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -27,10 +27,10 @@ pub(crate) type SharedSet = Arc<OnceLock<ReferenceSet>>;
 
 /// Finds the values of a column of a contract, and when they are available. `None` if the reference is not checked.
 pub(crate) type FindReferences<'s> =
-    dyn FnMut(&str, &str) -> Option<(SharedSet, Availability)> + 's;
+    dyn FnMut(&str, &str) -> Option<(SharedSet, ReferenceAvailability)> + 's;
 
 pub(crate) struct ContractStage {
-    pub(crate) meter: Arc<Meter>,
+    pub(crate) meter: Arc<StageMeter>,
     kind: StageKind,
     pub(crate) binding: Arc<ContractBinding>,
     rules: ContractRules,
@@ -46,11 +46,11 @@ pub(crate) struct ContractStage {
     /// References of the contract of a source to itself.
     self_references: Vec<SelfReference>,
     /// The newest value of the `@freshness` column. Only for sources.
-    newest: Option<Mutex<Newest>>,
+    newest: Option<Mutex<NewestTimestamp>>,
     /// The greatest value of the column of `since=`. Only for sources.
-    pub(crate) greatest: Option<Mutex<Greatest>>,
+    pub(crate) greatest: Option<Mutex<CursorMaximum>>,
     /// The rows that an earlier batch of a stream has checked already. Only for sources.
-    pub(crate) repeated: Option<Repeated>,
+    pub(crate) repeated: Option<RepeatedRows>,
     /// The column that marks the old versions of rows, in a stream that follows a table.
     old: Option<&'static str>,
 }
@@ -58,19 +58,19 @@ pub(crate) struct ContractStage {
 struct KeyStage {
     bit: usize,
     collector: KeyCollector,
-    duplicates: OnceLock<Duplicates>,
+    duplicates: OnceLock<DuplicateKeys>,
 }
 
 struct ReferenceStage {
     bit: usize,
     column: usize,
     set: SharedSet,
-    available: Availability,
+    available: ReferenceAvailability,
 }
 
 /// When the values of a reference are available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Availability {
+pub(crate) enum ReferenceAvailability {
     /// Before the first row: this tree waits until another tree has read them.
     Before,
     /// After the last row of the source of this tree. The rows wait until then.
@@ -91,7 +91,7 @@ impl ContractStage {
         find_references: &mut FindReferences<'_>,
     ) -> Result<Self, EngineError> {
         let rules = ContractRules::compile(&binding.contract, schema, &mut |sql| {
-            context.compile(sql, schema, &Bindings::new())
+            context.compile(sql, schema, &SqlBindings::new())
         })?;
         let labels = rules
             .rules()
@@ -119,7 +119,7 @@ impl ContractStage {
                 let target = schema
                     .index_of(&reference.target)
                     .ok()
-                    .filter(|_| available == Availability::SelfReference);
+                    .filter(|_| available == ReferenceAvailability::SelfReference);
                 self_references.extend(target.map(|target| SelfReference {
                     bit,
                     column,
@@ -140,7 +140,7 @@ impl ContractStage {
             .as_ref()
             .filter(|_| kind == StageKind::Source);
         Ok(Self {
-            meter: Arc::new(Meter::new(name, kind, Vec::new(), labels)),
+            meter: Arc::new(StageMeter::new(name, kind, Vec::new(), labels)),
             kind,
             binding: Arc::clone(binding),
             quarantine: rules.with_policy(&[OnFail::Quarantine]),
@@ -151,7 +151,7 @@ impl ContractStage {
             keys,
             references,
             self_references,
-            newest: freshness.map(|freshness| Mutex::new(Newest::new(&freshness.column))),
+            newest: freshness.map(|freshness| Mutex::new(NewestTimestamp::new(&freshness.column))),
             greatest: None,
             repeated: None,
             old: context
@@ -171,7 +171,7 @@ impl ContractStage {
     /// Whether rows must wait until all rows were read.
     pub(crate) fn is_barrier(&self) -> bool {
         let late = |reference: &ReferenceStage| {
-            reference.available != Availability::Before && reference.set.get().is_none()
+            reference.available != ReferenceAvailability::Before && reference.set.get().is_none()
         };
         self.keys.iter().any(|key| key.duplicates.get().is_none())
             || self.references.iter().any(late)
@@ -190,19 +190,19 @@ impl ContractStage {
     /// Finds the violated rules of each row. Excludes keys and references that need all rows.
     pub(crate) fn mark(
         &self,
-        rows: &Rows,
+        rows: &RowBatch,
         failures: &[CellFailures],
-    ) -> Result<Verdicts, EngineError> {
+    ) -> Result<RuleVerdicts, EngineError> {
         let mut verdicts = self.rules.evaluate(&rows.batch, failures)?;
-        self.mark_references(Availability::Before, rows, &mut verdicts)?;
+        self.mark_references(ReferenceAvailability::Before, rows, &mut verdicts)?;
         Ok(verdicts)
     }
 
     fn mark_references(
         &self,
-        available: Availability,
-        rows: &Rows,
-        verdicts: &mut Verdicts,
+        available: ReferenceAvailability,
+        rows: &RowBatch,
+        verdicts: &mut RuleVerdicts,
     ) -> Result<(), EngineError> {
         for reference in self
             .references
@@ -224,7 +224,7 @@ impl ContractStage {
     /// Marks rows whose reference to the same source leads to no valid row. Call it with all rows, after all other rules.
     pub(crate) fn mark_self_references(
         &self,
-        rows: &mut [(&RecordBatch, &mut Verdicts)],
+        rows: &mut [(&RecordBatch, &mut RuleVerdicts)],
     ) -> Result<(), EngineError> {
         mark_self_references(rows, &self.self_references, &self.invalidating)
     }
@@ -241,9 +241,9 @@ impl ContractStage {
     /// Collects the keys of the rows, to find duplicates later. Without `verdicts`, all rows count as valid.
     pub(crate) fn collect_keys(
         &self,
-        rows: &Rows,
-        verdicts: Option<&Verdicts>,
-        position: Position,
+        rows: &RowBatch,
+        verdicts: Option<&RuleVerdicts>,
+        position: BatchPosition,
     ) -> Result<(), EngineError> {
         let invalid = verdicts.map(|verdicts| verdicts.rows_with(&self.invalidating));
         let mut open = self
@@ -266,19 +266,19 @@ impl ContractStage {
     /// Checks the keys and references that need all rows.
     pub(crate) fn mark_waiting(
         &self,
-        rows: &Rows,
-        position: Position,
-        verdicts: &mut Verdicts,
+        rows: &RowBatch,
+        position: BatchPosition,
+        verdicts: &mut RuleVerdicts,
     ) -> Result<(), EngineError> {
         self.mark_duplicates(rows, position, verdicts)?;
-        self.mark_references(Availability::After, rows, verdicts)
+        self.mark_references(ReferenceAvailability::After, rows, verdicts)
     }
 
     pub(crate) fn mark_duplicates(
         &self,
-        rows: &Rows,
-        position: Position,
-        verdicts: &mut Verdicts,
+        rows: &RowBatch,
+        position: BatchPosition,
+        verdicts: &mut RuleVerdicts,
     ) -> Result<(), EngineError> {
         for key in &self.keys {
             if let Some(duplicates) = key.duplicates.get() {
@@ -291,10 +291,10 @@ impl ContractStage {
     /// Quarantines the invalid rows, updates the row counts and returns the valid rows.
     pub(crate) fn split(
         &self,
-        rows: &Rows,
-        verdicts: &Verdicts,
-        output: &mut Output,
-    ) -> Result<Rows, EngineError> {
+        rows: &RowBatch,
+        verdicts: &RuleVerdicts,
+        output: &mut PieceOutput,
+    ) -> Result<RowBatch, EngineError> {
         let Some(old) = self
             .old
             .and_then(|name| rows.batch.column_by_name(name)?.as_boolean_opt())
@@ -306,16 +306,16 @@ impl ContractStage {
         self.meter.add_outdated(rows.len() - keep.count_set_bits());
         let rows = rows
             .filter(&keep)
-            .map_err(EngineError::engine("cannot filter rows"))?;
+            .map_err(EngineError::context("cannot filter rows"))?;
         self.split_all(&rows, &verdicts.filter(&keep), output)
     }
 
     fn split_all(
         &self,
-        rows: &Rows,
-        verdicts: &Verdicts,
-        output: &mut Output,
-    ) -> Result<Rows, EngineError> {
+        rows: &RowBatch,
+        verdicts: &RuleVerdicts,
+        output: &mut PieceOutput,
+    ) -> Result<RowBatch, EngineError> {
         if verdicts.is_clean() {
             self.pass(rows)?;
             return Ok(rows.clone());
@@ -348,7 +348,7 @@ impl ContractStage {
                 let reason = |rule: usize| {
                     let info = self.rules.rules().get(rule)?;
                     let error = self.rules.explain(rule, &rows.batch, row, &self.sensitive);
-                    Some(Reason {
+                    Some(QuarantineReason {
                         rule: info.name(),
                         title: info.title.clone(),
                         error,
@@ -368,13 +368,13 @@ impl ContractStage {
 
         let passed = rows
             .filter(&!&invalid)
-            .map_err(EngineError::engine("cannot filter rows"))?;
+            .map_err(EngineError::context("cannot filter rows"))?;
         self.pass(&passed)?;
         Ok(passed)
     }
 
     /// Counts the valid rows and updates the newest values.
-    fn pass(&self, rows: &Rows) -> Result<(), EngineError> {
+    fn pass(&self, rows: &RowBatch) -> Result<(), EngineError> {
         self.meter.add_passed(rows.len());
         if let Some(greatest) = &self.greatest {
             lock(greatest).add(&rows.batch)?;
@@ -386,13 +386,13 @@ impl ContractStage {
     }
 
     /// The age of the newest row at the start of the run. `None` without `@freshness`.
-    pub(crate) fn age(&self, context: &RunContext) -> Option<Age> {
+    pub(crate) fn age(&self, context: &RunContext) -> Option<SourceAge> {
         let allowed = self.binding.contract.freshness.as_ref()?.within;
         let newest = lock(self.newest.as_ref()?);
         Some(newest.age(context.evaluation.clock.0, allowed))
     }
 
-    fn failure(&self, rows: &Rows, verdicts: &Verdicts, row: usize) -> EngineError {
+    fn failure(&self, rows: &RowBatch, verdicts: &RuleVerdicts, row: usize) -> EngineError {
         let rule = verdicts
             .broken(row)
             .find(|rule| self.fail.contains(*rule))

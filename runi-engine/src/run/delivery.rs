@@ -1,10 +1,10 @@
 //! Sends the outputs of trees to sinks, feeds and the quarantine.
 
 use super::executor::{Executor, aborted, stopped};
-use super::output::Output;
-use super::quarantine_writer::Quarantined;
+use super::output::PieceOutput;
+use super::quarantine_writer::QuarantinedRows;
 use super::sink_writer::ToSink;
-use super::tree::Tree;
+use super::tree::StageTree;
 use crate::error::EngineError;
 use runi_model::ir::NodeId;
 use runi_model::lock;
@@ -12,8 +12,8 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 impl Executor {
-    pub(super) fn output(&self) -> Output {
-        Output {
+    pub(super) fn output(&self) -> PieceOutput {
+        PieceOutput {
             sinks: self.sinks.iter().map(|_| Vec::new()).collect(),
             feeds: self.pipeline.nodes.iter().map(|_| Vec::new()).collect(),
             quarantine: self.context.quarantine(),
@@ -38,14 +38,14 @@ impl Executor {
         partition: usize,
         seq: Option<u64>,
         order: u64,
-        mut out: Output,
+        mut out: PieceOutput,
     ) -> Result<(), EngineError> {
         let batch = out.quarantine.finish()?;
         if batch.num_rows() > 0 {
             let sender = lock(&self.quarantine).clone();
             if let Some(sender) = sender {
                 sender
-                    .send(Quarantined {
+                    .send(QuarantinedRows {
                         tree,
                         seq: order,
                         batch,
@@ -83,12 +83,12 @@ impl Executor {
 
     /// Continues with the rows that had to wait for all others. A separate thread checks them, and their outputs are sent while it runs.
     pub(super) async fn flush(self: &Arc<Self>, tree: usize) -> Result<(), EngineError> {
-        let has_barrier = self.trees.get(tree).is_some_and(Tree::has_barrier);
+        let has_barrier = self.trees.get(tree).is_some_and(StageTree::has_barrier);
         if !has_barrier || self.context.check()? {
             return Ok(());
         }
 
-        let (sender, mut receiver) = mpsc::channel::<Output>(2);
+        let (sender, mut receiver) = mpsc::channel::<PieceOutput>(2);
         let (executor, span) = (Arc::clone(self), self.span(tree));
         let work = tokio::task::spawn_blocking(move || {
             let _inside = span.enter();

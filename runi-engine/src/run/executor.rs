@@ -1,23 +1,23 @@
 //! Runs the trees: workers read and decode rows, push them through a tree, and send the outputs to sinks and feeds.
 
-use super::backlog::Backlog;
+use super::backlog::SourceBacklog;
 use super::build::{CompiledPipeline, ReferenceSets};
 use super::context::RunContext;
 use super::feed_writer::FeedWriter;
 use super::layout::PipelineLayout;
-use super::progress::Progress;
-use super::quarantine_writer::Quarantined;
-use super::query::{Batches, QueryPlan};
+use super::progress::InputProgress;
+use super::quarantine_writer::QuarantinedRows;
+use super::query::{QueryBatches, QueryPlan};
 use super::sink_writer::ToSink;
 use super::slices::RemoteQuery;
-use super::tree::Tree;
+use super::tree::StageTree;
 use crate::error::EngineError;
-use crate::rules::keys::Position;
+use crate::rules::keys::BatchPosition;
 use arrow::datatypes::SchemaRef;
 use futures::{FutureExt, StreamExt};
 use runi_io::batches::divide;
-use runi_io::rows::Rows;
-use runi_io::source::{Decoded, Drift, InputFile, ReadOptions, SourceReader};
+use runi_io::rows::RowBatch;
+use runi_io::source::{DecodedBatch, InputFile, ReadOptions, SchemaDrift, SourceReader};
 use runi_model::ir::{NodeId, NodeKind, Pipeline};
 use runi_model::lock;
 use std::collections::BTreeMap;
@@ -32,24 +32,24 @@ use tracing::{Instrument, Span};
 pub(crate) struct Executor {
     pub(crate) pipeline: Arc<Pipeline>,
     pub(crate) context: Arc<RunContext>,
-    pub(crate) trees: Vec<Tree>,
+    pub(crate) trees: Vec<StageTree>,
     pub(crate) layout: PipelineLayout,
     pub(crate) feeds: BTreeMap<NodeId, FeedWriter>,
     reference_sets: ReferenceSets,
     pub(crate) read: ReadOptions,
     pub(crate) workers: usize,
     pub(super) buffer_bytes: u64,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) progress: Arc<InputProgress>,
     /// The sender for each sink. Removed when its tree ends.
     pub(super) sinks: Vec<Mutex<Option<mpsc::Sender<ToSink>>>>,
     /// The tree of each sink.
     pub(super) slot_tree: Vec<usize>,
-    pub(super) quarantine: Mutex<Option<mpsc::Sender<Quarantined>>>,
+    pub(super) quarantine: Mutex<Option<mpsc::Sender<QuarantinedRows>>>,
     inputs: Mutex<Vec<(NodeId, Vec<InputFile>)>>,
     done: Vec<watch::Sender<bool>>,
     /// The rows that wait for outputs, by tree.
-    pub(super) backlogs: Vec<Arc<Backlog>>,
-    late_drift: Mutex<Vec<(NodeId, Drift)>>,
+    pub(super) backlogs: Vec<Arc<SourceBacklog>>,
+    late_drift: Mutex<Vec<(NodeId, SchemaDrift)>>,
 }
 
 pub(crate) struct ExecutorSettings {
@@ -59,20 +59,20 @@ pub(crate) struct ExecutorSettings {
     pub(crate) workers: usize,
     /// See [`super::RunOptions::buffer_bytes`].
     pub(crate) buffer_bytes: u64,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) progress: Arc<InputProgress>,
 }
 
 /// The senders to the threads that write the outputs.
-pub(crate) struct Senders {
+pub(crate) struct OutputSenders {
     pub(crate) sinks: Vec<mpsc::Sender<ToSink>>,
-    pub(crate) quarantine: mpsc::Sender<Quarantined>,
+    pub(crate) quarantine: mpsc::Sender<QuarantinedRows>,
 }
 
 impl Executor {
     /// Also returns the input of each tree.
     pub(crate) fn new(
         compiled: CompiledPipeline,
-        senders: Senders,
+        senders: OutputSenders,
         settings: ExecutorSettings,
     ) -> (Self, Vec<TreeInput>) {
         let ExecutorSettings {
@@ -168,7 +168,7 @@ impl Executor {
     }
 
     /// The allowed drift that was found while the sources were read.
-    pub(crate) fn take_late_drift(&self) -> Vec<(NodeId, Drift)> {
+    pub(crate) fn take_late_drift(&self) -> Vec<(NodeId, SchemaDrift)> {
         std::mem::take(&mut *lock(&self.late_drift))
     }
 
@@ -357,7 +357,7 @@ impl Executor {
             let seq = piece.seq();
             let started = backlog.start(seq);
             let mut first = 0;
-            while let Some(Decoded {
+            while let Some(DecodedBatch {
                 rows,
                 failures,
                 malformed,
@@ -369,7 +369,7 @@ impl Executor {
                     &rows,
                     &failures,
                     &malformed,
-                    Position::new(seq, first),
+                    BatchPosition::new(seq, first),
                     &self.context,
                     &mut out,
                 )?;
@@ -399,7 +399,7 @@ impl Executor {
         self: &Arc<Self>,
         tree: usize,
         left_out: &AtomicU64,
-        start: impl FnOnce(usize) -> Result<Vec<Batches>, EngineError>,
+        start: impl FnOnce(usize) -> Result<Vec<QueryBatches>, EngineError>,
     ) -> Result<(), EngineError> {
         let root = self.root(tree)?;
         for (_, view) in self.views(root) {
@@ -443,11 +443,11 @@ impl Executor {
                         let mut out = executor.output();
                         compiled.push(
                             root,
-                            &Rows {
+                            &RowBatch {
                                 batch,
                                 origin: None,
                             },
-                            Position::new(seq, 0),
+                            BatchPosition::new(seq, 0),
                             &executor.context,
                             &mut out,
                         )?;
@@ -474,7 +474,7 @@ impl Executor {
     fn open_views(
         &self,
         node: NodeId,
-    ) -> Result<BTreeMap<NodeId, (SchemaRef, Batches)>, EngineError> {
+    ) -> Result<BTreeMap<NodeId, (SchemaRef, QueryBatches)>, EngineError> {
         let views = self.views(node);
         let feeds = self
             .feeds
@@ -520,7 +520,7 @@ pub(crate) async fn join(mut workers: JoinSet<Result<(), EngineError>>) -> Resul
 
 /// The thread of an output has ended. Its own error, which contains the reason, replaces this one.
 pub(super) fn stopped() -> EngineError {
-    EngineError::Engine {
+    EngineError::Other {
         context: "cannot write an output".to_owned(),
         message: "its writer stopped".to_owned(),
     }

@@ -4,7 +4,7 @@
 //! spooled: written to a temporary file, which can be read several times. With channels, a join of two views from the same producer
 //! could deadlock. See `docs/adr/0002-own-row-pipeline.md`.
 
-use super::spool::Spooled;
+use super::spool::FinishedSpool;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
@@ -46,7 +46,7 @@ pub(crate) struct FeedTable {
 pub(crate) enum FeedInput {
     /// One receiver per partition. Each can be used once.
     Channels(Vec<Mutex<Option<mpsc::Receiver<RecordBatch>>>>),
-    Spool(Arc<Mutex<Option<Spooled>>>),
+    Spool(Arc<Mutex<Option<FinishedSpool>>>),
 }
 
 impl FeedInput {

@@ -1,8 +1,8 @@
 //! The producer of a feed: sends the rows of a view to the `select`s that read it.
 
 use super::feed::{FeedInput, FeedTable};
-use super::meter::Meter;
-use super::query::Batches;
+use super::meter::StageMeter;
+use super::query::QueryBatches;
 use super::spool::SpoolWriter;
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
@@ -24,13 +24,13 @@ pub(crate) struct FeedWriter {
     /// How often all plans together read this view.
     pub(crate) reads: usize,
     /// The meters of the `select`s, which count the consumed rows.
-    readers: Mutex<Vec<Arc<Meter>>>,
-    target: Mutex<Target>,
+    readers: Mutex<Vec<Arc<StageMeter>>>,
+    target: Mutex<FeedTarget>,
     /// The size of the rows so far. `None` before the first row.
     row_bytes: watch::Sender<Option<usize>>,
 }
 
-enum Target {
+enum FeedTarget {
     Undecided,
     Channels(Vec<mpsc::Sender<RecordBatch>>),
     Spool(Box<SpoolWriter>),
@@ -44,7 +44,7 @@ impl FeedWriter {
             input: Arc::new(OnceLock::new()),
             reads: 0,
             readers: Mutex::new(Vec::new()),
-            target: Mutex::new(Target::Undecided),
+            target: Mutex::new(FeedTarget::Undecided),
             row_bytes: watch::channel(None).0,
         }
     }
@@ -60,8 +60,8 @@ impl FeedWriter {
     }
 
     /// The rows of all partitions, for a `select` in a slice. It counts as one read.
-    pub(crate) fn read_all(&self, partitions: usize) -> Result<Batches, EngineError> {
-        let failed = |error| EngineError::engine("cannot read a view")(error);
+    pub(crate) fn read_all(&self, partitions: usize) -> Result<QueryBatches, EngineError> {
+        let failed = |error| EngineError::context("cannot read a view")(error);
         let Some(input) = self.input.get() else {
             return Ok(futures::stream::empty().boxed());
         };
@@ -75,7 +75,7 @@ impl FeedWriter {
     }
 
     /// Adds a `select` that reads this view.
-    pub(crate) fn read_by(&self, meter: &Arc<Meter>) {
+    pub(crate) fn read_by(&self, meter: &Arc<StageMeter>) {
         lock(&self.readers).push(Arc::clone(meter));
     }
 
@@ -88,7 +88,7 @@ impl FeedWriter {
             .map(|receiver| Mutex::new(Some(receiver)))
             .collect();
         if self.input.set(FeedInput::Channels(receivers)).is_ok() {
-            *lock(&self.target) = Target::Channels(senders);
+            *lock(&self.target) = FeedTarget::Channels(senders);
         }
     }
 
@@ -100,7 +100,7 @@ impl FeedWriter {
             .set(FeedInput::Spool(Arc::new(Mutex::new(None))))
             .is_ok()
         {
-            *lock(&self.target) = Target::Spool(Box::new(writer));
+            *lock(&self.target) = FeedTarget::Spool(Box::new(writer));
         }
         Ok(())
     }
@@ -130,14 +130,14 @@ impl FeedWriter {
             let sender = {
                 let mut target = lock(&self.target);
                 match &mut *target {
-                    Target::Channels(senders) => {
+                    FeedTarget::Channels(senders) => {
                         senders.get(partition % senders.len().max(1)).cloned()
                     }
-                    Target::Spool(writer) => {
+                    FeedTarget::Spool(writer) => {
                         writer.write(&batch)?;
                         None
                     }
-                    Target::Undecided | Target::Closed => None,
+                    FeedTarget::Undecided | FeedTarget::Closed => None,
                 }
             };
 
@@ -174,7 +174,7 @@ impl FeedWriter {
         self.row_bytes
             .send_modify(|known| *known = (*known).or(Some(0)));
         let mut target = lock(&self.target);
-        if let Target::Spool(writer) = std::mem::replace(&mut *target, Target::Closed)
+        if let FeedTarget::Spool(writer) = std::mem::replace(&mut *target, FeedTarget::Closed)
             && let Some(FeedInput::Spool(slot)) = self.input.get()
         {
             *lock(slot) = Some(writer.finish());

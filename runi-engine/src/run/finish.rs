@@ -1,24 +1,24 @@
 //! The end of a run: checks the row counts, thresholds and assertions, and publishes the outputs.
 
 use super::build::CompiledPipeline;
+use super::checkpoint::ResumePoint;
 use super::context::RunContext;
 use super::executor::Executor;
 use super::identity::{batch, place, unknown_batch};
-use super::position::Start;
 use super::quarantine_writer::QuarantineWriter;
 use super::shown;
-use super::since::{Counts, position_name};
-use super::sink_writer::SinkWriter;
+use super::since::{CursorCounts, cursor_name};
+use super::sink_writer::SinkThread;
 use super::stream::StreamBatch;
 use super::tree::NodeStage;
 use super::verdict::{NodeCounts, verdicts};
 use crate::error::EngineError;
 use runi_io::StorageError;
-use runi_io::commit::{Outcome, PublishJournal, Running};
-use runi_io::sink::{Batch, SinkSpec, Staged};
+use runi_io::commit::{PublishJournal, PublishOutcome, RunningMarker};
+use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
 use runi_io::source::local::display_path;
-use runi_io::source::{Drift, OpenSource};
-use runi_model::ir::{Node, NodeId, NodeKind, Pipeline, SourceNode};
+use runi_io::source::{OpenSource, SchemaDrift};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, SourceNode};
 use runi_model::lock;
 use runi_model::record::{
     DriftRecord, FileRecord, NotWritten, RunError, RunRecord, RunStatus, StageRecord,
@@ -43,7 +43,7 @@ pub(crate) fn drift_records(
         .collect()
 }
 
-fn drift_record(pipeline: &Pipeline, source: NodeId, drift: &Drift) -> DriftRecord {
+fn drift_record(pipeline: &Pipeline, source: NodeId, drift: &SchemaDrift) -> DriftRecord {
     DriftRecord {
         source: pipeline.node_name(source).to_owned(),
         message: drift.to_string(),
@@ -55,7 +55,7 @@ pub(crate) fn open_sinks(
     pipeline: &Pipeline,
     context: &RunContext,
     compiled: &CompiledPipeline,
-) -> Result<Vec<SinkWriter>, EngineError> {
+) -> Result<Vec<SinkThread>, EngineError> {
     let mut open = Vec::new();
     for (index, schema, span) in &compiled.data_sinks {
         let Some(sink) = pipeline.sinks.get(*index) else {
@@ -72,7 +72,7 @@ pub(crate) fn open_sinks(
         .with_query_engine(Arc::new(DataFusionSinkQueries));
         let spec = SinkSpec {
             again: context.again.contains(&sink.name),
-            claims: context.claims.clone(),
+            output_locks: context.output_locks.clone(),
             ..spec
         };
 
@@ -88,21 +88,21 @@ pub(crate) fn open_sinks(
     }
 
     open.into_iter()
-        .map(|(name, sink, span)| SinkWriter::start(name, sink, span.clone()))
+        .map(|(name, sink, span)| SinkThread::start(name, sink, span.clone()))
         .collect()
 }
 
 /// The complete outputs of a run, with the names of their sinks.
-pub(crate) struct Written {
-    staged: Result<Vec<(String, Staged)>, EngineError>,
-    quarantined: Result<Vec<(String, Staged)>, EngineError>,
+pub(crate) struct FinishedOutputs {
+    staged: Result<Vec<(String, BoxedStagedOutput)>, EngineError>,
+    quarantined: Result<Vec<(String, BoxedStagedOutput)>, EngineError>,
 }
 
-impl Written {
+impl FinishedOutputs {
     /// Waits for the last rows.
-    pub(crate) fn new(writers: Vec<SinkWriter>, quarantine: QuarantineWriter) -> Self {
+    pub(crate) fn new(writers: Vec<SinkThread>, quarantine: QuarantineWriter) -> Self {
         Self {
-            staged: writers.into_iter().map(SinkWriter::finish).collect(),
+            staged: writers.into_iter().map(SinkThread::finish).collect(),
             quarantined: quarantine.finish(),
         }
     }
@@ -114,10 +114,10 @@ pub(crate) fn finish(
     context: &RunContext,
     executor: &Executor,
     result: Result<(), EngineError>,
-    Written {
+    FinishedOutputs {
         staged,
         quarantined,
-    }: Written,
+    }: FinishedOutputs,
     record: &mut RunRecord,
     journal: &mut Option<PublishJournal>,
 ) -> Result<(), EngineError> {
@@ -150,7 +150,7 @@ pub(crate) fn finish(
     record
         .verdicts
         .extend(freshness(pipeline, context, executor));
-    let counts = move_positions(pipeline, context, executor, record)?;
+    let counts = advance_cursors(pipeline, context, executor, record)?;
     context.check()?;
 
     if let Some(stream) = &context.stream {
@@ -180,7 +180,7 @@ pub(crate) fn finish(
         .iter()
         .chain(&quarantined)
         .any(|(_, output)| output.published().rows > 0);
-    let change = |start: &Start| {
+    let change = |start: &ResumePoint| {
         start.change(
             pipeline,
             record,
@@ -190,7 +190,7 @@ pub(crate) fn finish(
             has_rows,
         )
     };
-    batch.position = context.start.as_ref().map(change).transpose()?;
+    batch.checkpoint = context.start.as_ref().map(change).transpose()?;
     record.batch.clone_from(&batch.identity);
 
     let mut outputs: Vec<_> = staged.into_iter().chain(quarantined).collect();
@@ -209,7 +209,7 @@ pub(crate) fn finish(
 }
 
 /// The quarantines of a failed run that explain something. An empty one would only replace that of an earlier run.
-fn with_rows(quarantined: Vec<(String, Staged)>) -> Vec<(String, Staged)> {
+fn with_rows(quarantined: Vec<(String, BoxedStagedOutput)>) -> Vec<(String, BoxedStagedOutput)> {
     quarantined
         .into_iter()
         .filter(|(_, staged)| staged.published().rows > 0)
@@ -219,9 +219,9 @@ fn with_rows(quarantined: Vec<(String, Staged)>) -> Vec<(String, Staged)> {
 /// Publishes the outputs and adds them to `record`. `status` is the final status of the run, if nothing fails from now on.
 fn publish(
     pipeline: &Pipeline,
-    outputs: Vec<(String, Staged)>,
+    outputs: Vec<(String, BoxedStagedOutput)>,
     status: RunStatus,
-    batch: &Batch,
+    batch: &BatchIdentity,
     context: &RunContext,
     record: &mut RunRecord,
     journal: &mut Option<PublishJournal>,
@@ -230,8 +230,8 @@ fn publish(
         return Ok(());
     }
 
-    refuse_inputs(&outputs, pipeline, &record.inputs, context)?;
-    refuse_same_table(&outputs, pipeline, context)?;
+    reject_inputs(&outputs, pipeline, &record.inputs, context)?;
+    reject_same_table(&outputs, pipeline, context)?;
 
     let now = chrono::Utc::now();
     let planned = || {
@@ -246,7 +246,7 @@ fn publish(
         shown::record(&mut planned, &context.privacy);
         planned
     };
-    let running = context.recorded.then(|| Running {
+    let running = context.recorded.then(|| RunningMarker {
         record: planned(),
         alerts: pipeline.alerts.clone(),
     });
@@ -256,15 +256,15 @@ fn publish(
     *journal = Some(written);
 
     let refused = outcome.error(record).map(EngineError::from);
-    let Outcome { written, unwritten } = outcome;
+    let PublishOutcome { written, unwritten } = outcome;
     record.outputs = written;
     record.unwritten.extend(unwritten);
     refused.map_or(Ok(()), Err)
 }
 
 /// Refuses an output that a link leads to a file or table which the run has read. The compiler only compares the names.
-fn refuse_inputs(
-    outputs: &[(String, Staged)],
+fn reject_inputs(
+    outputs: &[(String, BoxedStagedOutput)],
     pipeline: &Pipeline,
     inputs: &[FileRecord],
     context: &RunContext,
@@ -288,8 +288,8 @@ fn refuse_inputs(
 
 /// Refuses two sinks that a link leads to one table. The table does not know their names, so it would take the rows of the second one for a
 /// repetition.
-fn refuse_same_table(
-    outputs: &[(String, Staged)],
+fn reject_same_table(
+    outputs: &[(String, BoxedStagedOutput)],
     pipeline: &Pipeline,
     context: &RunContext,
 ) -> Result<(), EngineError> {
@@ -350,11 +350,11 @@ fn inputs(pipeline: &Pipeline, executor: &Executor) -> (Vec<FileRecord>, bool) {
 /// Leaves out the files that the last run has written for the same batch. A run that reads what it has written would count the inputs twice.
 /// Tables know their last batch themselves.
 fn without_repeated(
-    outputs: Vec<(String, Staged)>,
+    outputs: Vec<(String, BoxedStagedOutput)>,
     pipeline: &Pipeline,
     context: &RunContext,
     record: &mut RunRecord,
-) -> Result<Vec<(String, Staged)>, EngineError> {
+) -> Result<Vec<(String, BoxedStagedOutput)>, EngineError> {
     let (written, root) = (
         context.last_outputs.update(&context.root)?,
         context
@@ -390,12 +390,12 @@ fn without_repeated(
 }
 
 /// Moves the positions of the sources with `since=COLUMN` to their newest valid rows. Returns their counts, by the names of the positions.
-fn move_positions(
+fn advance_cursors(
     pipeline: &Pipeline,
     context: &RunContext,
     executor: &Executor,
     record: &mut RunRecord,
-) -> Result<BTreeMap<String, Counts>, EngineError> {
+) -> Result<BTreeMap<String, CursorCounts>, EngineError> {
     const DAY: i64 = 86_400_000;
 
     let mut counts = BTreeMap::new();
@@ -411,7 +411,7 @@ fn move_positions(
         else {
             continue;
         };
-        let Some(Node {
+        let Some(PipelineNode {
             name,
             kind:
                 NodeKind::Source(SourceNode {
@@ -423,12 +423,12 @@ fn move_positions(
             continue;
         };
 
-        let position_name = position_name(name, since);
+        let cursor_name = cursor_name(name, since);
         let before = context
             .start
             .as_ref()
-            .and_then(|start| start.read.read.values.get(&position_name));
-        counts.insert(position_name.clone(), lock(greatest).counts);
+            .and_then(|start| start.read.read.values.get(&cursor_name));
+        counts.insert(cursor_name.clone(), lock(greatest).counts);
 
         // A day is enough for all time zones.
         match lock(greatest).position(context.evaluation.clock.0.timestamp_millis() + DAY)? {
@@ -442,11 +442,11 @@ fn move_positions(
                     message,
                 }));
             }
-            Some((position, false)) => record.positions.insert(position_name, position),
+            Some((position, false)) => record.positions.insert(cursor_name, position),
             // It is empty as long as no row has a value.
             None => record
                 .positions
-                .insert(position_name, before.cloned().unwrap_or_default()),
+                .insert(cursor_name, before.cloned().unwrap_or_default()),
         };
     }
 
@@ -470,7 +470,7 @@ fn stages(executor: &Executor) -> Vec<StageRecord> {
 
 /// The row counts of all nodes, in the order of the pipeline.
 fn node_counts(pipeline: &Pipeline, executor: &Executor) -> Vec<NodeCounts> {
-    let counts = |node: &Node| {
+    let counts = |node: &PipelineNode| {
         let tree = executor
             .trees
             .get(*executor.layout.tree_of.get(node.id.index())?)?;
@@ -551,7 +551,7 @@ fn freshness(pipeline: &Pipeline, context: &RunContext, executor: &Executor) -> 
 fn fail(
     pipeline: &Pipeline,
     error: EngineError,
-    quarantined: Vec<(String, Staged)>,
+    quarantined: Vec<(String, BoxedStagedOutput)>,
     context: &RunContext,
     record: &mut RunRecord,
     journal: &mut Option<PublishJournal>,
@@ -609,7 +609,7 @@ fn check_row_counts(record: &RunRecord) -> Result<(), EngineError> {
 fn publish_stream_batch(
     pipeline: &Pipeline,
     stream: &StreamBatch,
-    outputs: Vec<(String, Staged)>,
+    outputs: Vec<(String, BoxedStagedOutput)>,
     context: &RunContext,
     record: &mut RunRecord,
     journal: &mut Option<PublishJournal>,
@@ -630,7 +630,7 @@ fn publish_stream_batch(
 
     record
         .outputs
-        .retain(|output| output.name != super::stream::POSITION);
+        .retain(|output| output.name != super::stream::CHECKPOINT);
     record.stream.take_if(|_| published.is_err());
     published
 }

@@ -4,13 +4,13 @@ use super::context::RunContext;
 use crate::error::EngineError;
 use runi_io::digests::digest;
 use runi_io::digests::directory_digest;
-use runi_io::rewrites::Rewrites;
+use runi_io::rewrites::InputRewrites;
 use runi_io::run_log::LastOutputs;
-use runi_io::sink::Batch;
+use runi_io::sink::BatchIdentity;
 use runi_model::contract::Mask;
 use runi_model::glob::parents;
 use runi_model::ir::{
-    ContractBinding, NodeKind, Origin, Pipeline, PluginLimits, SinkColumn, plugins_in,
+    ContractBinding, NodeKind, Pipeline, PluginLimits, SinkColumn, SourceOrigin, plugins_in,
 };
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
@@ -26,8 +26,8 @@ pub(crate) fn batch(
     pipeline: &Pipeline,
     context: &RunContext,
     inputs: &[FileRecord],
-) -> Result<Batch, EngineError> {
-    Ok(Batch {
+) -> Result<BatchIdentity, EngineError> {
+    Ok(BatchIdentity {
         identity: identity(pipeline, &context.root, &context.last_outputs, inputs)?,
         ..unknown_batch(pipeline, context)
     })
@@ -48,7 +48,7 @@ pub(crate) fn identity(
     }
 
     let mut written = last.update(root)?;
-    let rewrites = Rewrites::load(root)?;
+    let rewrites = InputRewrites::load(root)?;
     // An input that has only lost the rows of a person is still the same.
     let original = |input: &FileRecord| {
         let is_written = |digest: &&String| {
@@ -97,7 +97,7 @@ pub(crate) fn identity(
 }
 
 /// The batch of a run that only publishes its quarantine, or of a replay.
-pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> Batch {
+pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> BatchIdentity {
     let reads_itself = pipeline.sources().any(|(_, source)| source.previous);
     let is_keyed = |column: &&SinkColumn| matches!(column.mask, Some(Mask::Hash | Mask::Tokenise));
     let hashed = pipeline.sinks.iter().filter(|sink| {
@@ -107,10 +107,10 @@ pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> Batch 
             .any(|column| sink.mode.key().contains(&column.name))
     });
 
-    Batch {
-        series: series(&context.project, pipeline),
+    BatchIdentity {
+        writer_id: writer_id(&context.project, pipeline),
         is_only: pipeline.during.is_some(),
-        is_anew: context.anew && (pipeline.during.is_some() || reads_itself),
+        is_forced: context.anew && (pipeline.during.is_some() || reads_itself),
         reads_itself,
         mask_keys: hashed
             .filter_map(|sink| {
@@ -120,12 +120,12 @@ pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> Batch 
                 ))
             })
             .collect(),
-        ..Batch::default()
+        ..BatchIdentity::default()
     }
 }
 
 /// Names the batches that follow each other.
-pub(crate) fn series(project: &str, pipeline: &Pipeline) -> String {
+pub(crate) fn writer_id(project: &str, pipeline: &Pipeline) -> String {
     let parts = [project, &*pipeline.environment, &*pipeline.slug]
         .into_iter()
         .chain(pipeline.during.as_deref());
@@ -158,7 +158,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
 
     let (mut nodes, mut sinks) = (pipeline.nodes, pipeline.sinks);
     for node in &mut nodes {
-        node.origin = Origin::default();
+        node.origin = SourceOrigin::default();
         take(&mut node.contract);
         match &mut node.kind {
             NodeKind::Source(source) => take(&mut source.contract),
@@ -174,7 +174,7 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
     }
 
     for sink in &mut sinks {
-        sink.origin = Origin::default();
+        sink.origin = SourceOrigin::default();
         sink.deletion_vectors = false;
         sink.time_travel = None;
         take(&mut sink.contract);

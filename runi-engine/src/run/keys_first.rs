@@ -7,12 +7,12 @@
 use super::contract_stage::ContractStage;
 use super::executor::{Executor, join};
 use crate::error::EngineError;
-use crate::rules::keys::Position;
+use crate::rules::keys::BatchPosition;
 use runi_io::StorageError;
-use runi_io::batches::Footprint;
-use runi_io::rows::{CellFailures, Rows};
+use runi_io::batches::MemoryFootprint;
+use runi_io::rows::{CellFailures, RowBatch};
 use runi_io::source::{
-    Decoded, Drift, InputFile, Piece, SourceReader, SourceSpec, WARN_ABOUT_DRIFT,
+    DecodedBatch, InputFile, SchemaDrift, SourcePiece, SourceReader, SourceSpec, WARN_ABOUT_DRIFT,
 };
 use runi_model::contract::Contract;
 use runi_model::ir::{NodeId, NodeKind, SourceNode};
@@ -63,8 +63,13 @@ impl Executor {
         if is_small && let Some(held) = self.hold(tree, &reader).await? {
             for piece in &held {
                 let mut first = 0;
-                for Decoded { rows, failures, .. } in &piece.batches {
-                    collect(contract, rows, failures, Position::new(piece.seq, first))?;
+                for DecodedBatch { rows, failures, .. } in &piece.batches {
+                    collect(
+                        contract,
+                        rows,
+                        failures,
+                        BatchPosition::new(piece.seq, first),
+                    )?;
                     first += rows.len();
                 }
             }
@@ -97,12 +102,12 @@ impl Executor {
                 while !executor.context.check()? {
                     let Some(mut piece) = keys.next()? else { break };
                     let mut first = 0;
-                    while let Some(Decoded { rows, failures, .. }) = piece.next_batch()? {
+                    while let Some(DecodedBatch { rows, failures, .. }) = piece.next_batch()? {
                         collect(
                             &contract.stage,
                             &rows,
                             &failures,
-                            Position::new(piece.seq(), first),
+                            BatchPosition::new(piece.seq(), first),
                         )?;
                         first += rows.len();
                     }
@@ -206,9 +211,9 @@ impl Executor {
 /// Collects the keys of a batch. Checks the other rules first, if they matter.
 fn collect(
     contract: &ContractStage,
-    rows: &Rows,
+    rows: &RowBatch,
     failures: &[CellFailures],
-    at: Position,
+    at: BatchPosition,
 ) -> Result<(), EngineError> {
     let verdicts = if contract.keeps_first() {
         Some(contract.mark(rows, failures)?)
@@ -222,13 +227,13 @@ fn collect(
 #[derive(Default)]
 struct HeldRows {
     pieces: BTreeMap<u64, HeldPiece>,
-    memory: Footprint,
+    memory: MemoryFootprint,
     /// The size of the malformed records.
     malformed: usize,
 }
 
 impl HeldRows {
-    fn count(&mut self, decoded: &Decoded) {
+    fn count(&mut self, decoded: &DecodedBatch) {
         self.memory.add(&decoded.rows.buffers());
         self.malformed += decoded
             .malformed
@@ -264,14 +269,14 @@ struct HeldSource {
 
 struct HeldPiece {
     seq: u64,
-    batches: VecDeque<Decoded>,
+    batches: VecDeque<DecodedBatch>,
 }
 
 impl SourceReader for HeldSource {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         Ok(lock(&self.pieces)
             .pop_front()
-            .map(|piece| Box::new(piece) as Box<dyn Piece>))
+            .map(|piece| Box::new(piece) as Box<dyn SourcePiece>))
     }
 
     fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
@@ -282,7 +287,7 @@ impl SourceReader for HeldSource {
         self.source.check_unchanged()
     }
 
-    fn late_drift(&self) -> Vec<Drift> {
+    fn late_drift(&self) -> Vec<SchemaDrift> {
         self.source.late_drift()
     }
 
@@ -291,12 +296,12 @@ impl SourceReader for HeldSource {
     }
 }
 
-impl Piece for HeldPiece {
+impl SourcePiece for HeldPiece {
     fn seq(&self) -> u64 {
         self.seq
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
+    fn next_batch(&mut self) -> Result<Option<DecodedBatch>, StorageError> {
         Ok(self.batches.pop_front())
     }
 }

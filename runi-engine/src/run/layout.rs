@@ -4,7 +4,7 @@
 //! stages of a tree. Feeds send them from one tree to another. So each source is read only once, even if many steps use it. Only large
 //! sources with keys need another pass for their keys.
 
-use runi_model::ir::{NodeId, NodeKind, Pipeline, Route, SourceNode};
+use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SourceNode};
 
 /// The trees of a pipeline, in topological order of their roots.
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl PipelineLayout {
                 pipeline
                     .sinks
                     .iter()
-                    .filter(|s| s.input == *id && s.route != Route::Invalid)
+                    .filter(|s| s.input == *id && s.route != RowRoute::Invalid)
                     .filter_map(|s| s.contract.as_ref()),
             );
         }

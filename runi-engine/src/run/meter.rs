@@ -1,6 +1,6 @@
 //! The row counts of each stage.
 
-use super::unstorable::Flaw;
+use super::unstorable::UnstorableReason;
 use runi_model::contract::OnFail;
 use runi_model::record::{ClauseCount, RuleCount, StageKind, StageRecord};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,7 +9,7 @@ use tracing::Span;
 
 /// The counters of a stage. All workers share them.
 #[derive(Debug)]
-pub(crate) struct Meter {
+pub(crate) struct StageMeter {
     name: String,
     kind: StageKind,
     span: Span,
@@ -23,7 +23,7 @@ pub(crate) struct Meter {
     malformed: AtomicU64,
     repeated: AtomicU64,
     outdated: AtomicU64,
-    unstorable: [(Flaw, AtomicU64); Flaw::ALL.len()],
+    unstorable: [(UnstorableReason, AtomicU64); UnstorableReason::ALL.len()],
 }
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ struct RuleMeter {
 /// The ID, title and policy of a rule.
 pub(crate) type RuleLabel = (String, String, OnFail);
 
-impl Meter {
+impl StageMeter {
     pub(crate) fn new(
         name: impl Into<String>,
         kind: StageKind,
@@ -61,7 +61,7 @@ impl Meter {
             malformed: AtomicU64::new(0),
             repeated: AtomicU64::new(0),
             outdated: AtomicU64::new(0),
-            unstorable: Flaw::ALL.map(|flaw| (flaw, AtomicU64::new(0))),
+            unstorable: UnstorableReason::ALL.map(|flaw| (flaw, AtomicU64::new(0))),
             rules: rules
                 .into_iter()
                 .map(|(rule, title, on_fail)| RuleMeter {
@@ -131,7 +131,7 @@ impl Meter {
     }
 
     /// Counts input rows that are quarantined because the sink cannot store them.
-    pub(crate) fn add_unstorable(&self, flaw: Flaw, rows: usize) {
+    pub(crate) fn add_unstorable(&self, flaw: UnstorableReason, rows: usize) {
         self.add_input(rows);
         self.add_quarantined(rows);
         if let Some((_, count)) = self.unstorable.iter().find(|(known, _)| *known == flaw) {
@@ -230,7 +230,7 @@ impl Meter {
     }
 }
 
-impl Drop for Meter {
+impl Drop for StageMeter {
     fn drop(&mut self) {
         super::spans::record_counts(&self.span, &self.record());
     }

@@ -9,6 +9,7 @@
 mod backlog;
 mod buffer;
 mod build;
+mod checkpoint;
 mod context;
 mod contract_stage;
 mod delivery;
@@ -22,7 +23,6 @@ mod layout;
 mod meter;
 mod needed_rows;
 mod output;
-mod position;
 mod progress;
 mod promote;
 mod quarantine_writer;
@@ -46,37 +46,37 @@ mod verdict;
 
 pub(crate) use build::written_schema;
 pub use identity::scenario_digest;
-pub(crate) use identity::series;
-pub use progress::Progress;
+pub(crate) use identity::writer_id;
+pub use progress::InputProgress;
 pub use promote::Promotion;
-pub use rerun::{ForcedSinks, Rerun, UnknownSinkError};
-pub use slices::{Connection, StepSlice, serve_step};
+pub use rerun::{ForcedSinks, RerunMode, UnknownSinkError};
+pub use slices::{SliceConnection, StepSlice, serve_step};
 pub(crate) use stream::drive::catch_up;
 pub use stream::drive::{follow, follow_watched};
-pub use stream::{Stream, StreamOptions};
-pub use turn::Turn;
+pub use stream::{StreamOptions, StreamRunner};
+pub use turn::CommitTurn;
 
 use crate::error::EngineError;
-use crate::quarantine::{Example, Examples};
+use crate::quarantine::{QuarantineExample, QuarantineExamples};
+use checkpoint::ResumePoint;
 use context::RunContext;
-use executor::{Executor, ExecutorSettings, Senders};
+use executor::{Executor, ExecutorSettings, OutputSenders};
 use needed_rows::needed_rows;
-use position::Start;
 use quarantine_writer::QuarantineWriter;
-use runi_io::commit::{Claims, PublishJournal};
+use runi_io::commit::{OutputLocks, PublishJournal};
 use runi_io::connector::Connectors;
 use runi_io::redaction::SourcePrivacy;
 use runi_io::run_log::{LastOutputs, RunLog};
 use runi_io::secret::SecretOrigins;
 use runi_io::source::{OpenSource, ReadOptions};
-use runi_io::{StorageError, Unfinished, alerts};
+use runi_io::{StorageError, UnfinishedCommit, alerts};
 use runi_model::document::DocumentVersion;
-use runi_model::graph::Graph;
+use runi_model::graph::ScenarioGraph;
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RecordFormat};
 use runi_model::record::{DriftRecord, ReplayedRecord, RunError, RunRecord, RunStatus};
 use runi_sql::plugin::PluginCalls;
-use runi_sql::{Evaluation, QuerySession, RunClock, SessionOptions};
-use sink_writer::SinkWriter;
+use runi_sql::{EvaluationContext, QuerySession, RunClock, SessionOptions};
+use sink_writer::SinkThread;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -94,7 +94,7 @@ pub struct RunOptions {
     /// The digest of the artifact that runs, for the run log.
     pub artifact: Option<String>,
     /// Which completed work to repeat.
-    pub rerun: Rerun,
+    pub rerun: RerunMode,
     /// The records that a [replay](crate::replay) reads instead of a source. Its rows are added whatever earlier runs have read.
     pub replayed: Vec<ReplayedRecord>,
     pub stream: StreamOptions,
@@ -115,7 +115,7 @@ pub struct RunOptions {
     /// Set this to true to stop the run.
     pub interrupt: Arc<AtomicBool>,
     /// Updated during the run.
-    pub progress: Arc<Progress>,
+    pub progress: Arc<InputProgress>,
     /// Whether to write the run log, send alerts and recover from killed runs. Tests use `false`.
     pub recorded: bool,
     /// Whether [`crate::runner::run_all`] waits while another run writes the same outputs.
@@ -123,9 +123,9 @@ pub struct RunOptions {
     /// How many runs [`crate::runner::run_all`] lets compute their rows at the same time.
     pub jobs: usize,
     /// `None` if the run can publish as soon as it has its rows.
-    pub turn: Option<Arc<Turn>>,
+    pub turn: Option<Arc<CommitTurn>>,
     /// The outputs that runs with these options are writing.
-    pub claims: Claims,
+    pub output_locks: OutputLocks,
     /// What earlier runs have written.
     pub last_outputs: Arc<LastOutputs>,
 }
@@ -137,7 +137,7 @@ impl RunOptions {
             root: root.into(),
             project: String::new(),
             artifact: None,
-            rerun: Rerun::No,
+            rerun: RerunMode::No,
             replayed: Vec::new(),
             stream: StreamOptions::default(),
             connectors,
@@ -147,12 +147,12 @@ impl RunOptions {
             slices: BTreeMap::new(),
             secrets: SecretOrigins::new(),
             interrupt: Arc::new(AtomicBool::new(false)),
-            progress: Arc::new(Progress::default()),
+            progress: Arc::new(InputProgress::default()),
             recorded: true,
             waits: false,
             jobs: 1,
             turn: None,
-            claims: Claims::default(),
+            output_locks: OutputLocks::default(),
             last_outputs: Arc::default(),
         }
     }
@@ -167,7 +167,7 @@ pub struct RunOutcome {
     /// An error of the run log. It does not affect the status of the run.
     pub log_error: Option<EngineError>,
     /// Some of the quarantined rows, with different reasons.
-    pub quarantined: Vec<Example>,
+    pub quarantined: Vec<QuarantineExample>,
 }
 
 /// A single worker is used if the inputs are not larger than this in total.
@@ -198,7 +198,7 @@ fn run_batch(
     let span = spans::run(&record);
     let _inside = span.enter();
 
-    let (mut journal, examples) = (None, Arc::<Examples>::default());
+    let (mut journal, examples) = (None, Arc::<QuarantineExamples>::default());
     let result = timeout::limited(pipeline.timeout, options, |options| {
         let stream = stream?;
         let mut run = |repeats| {
@@ -207,7 +207,7 @@ fn run_batch(
             let start = if stream.is_some() {
                 None
             } else {
-                Start::find(pipeline, options, repeats)?
+                ResumePoint::find(pipeline, options, repeats)?
             };
             attempt(
                 pipeline,
@@ -298,14 +298,14 @@ fn contracts(pipeline: &Pipeline) -> BTreeMap<String, String> {
 fn attempt(
     pipeline: &Pipeline,
     options: &RunOptions,
-    (start, stream): (Option<Start>, Option<Arc<StreamBatch>>),
+    (start, stream): (Option<ResumePoint>, Option<Arc<StreamBatch>>),
     clock: RunClock,
-    examples: &Arc<Examples>,
+    examples: &Arc<QuarantineExamples>,
     record: &mut RunRecord,
     journal: &mut Option<PublishJournal>,
 ) -> Result<(), EngineError> {
     let pipeline = match &start {
-        Some(start) => &*since::with_positions(pipeline, start)?,
+        Some(start) => &*since::with_cursors(pipeline, start)?,
         None => pipeline,
     };
 
@@ -313,7 +313,7 @@ fn attempt(
     let spools = runi_io::temp::TempDirectory::create(&options.root)?;
     let privacy = Arc::new(SourcePrivacy::new(pipeline));
     let plugins = PluginCalls::new(!privacy.has_any_sensitive());
-    let evaluation = Evaluation::new(clock, options.memory_limit).with_plugins(plugins);
+    let evaluation = EvaluationContext::new(clock, options.memory_limit).with_plugins(plugins);
 
     let context = Arc::new(RunContext {
         needed_rows: needed_rows(pipeline, &evaluation),
@@ -329,7 +329,7 @@ fn attempt(
         again: options.rerun.forced_sinks(&pipeline.slug),
         start,
         stream,
-        claims: options.claims.clone(),
+        output_locks: options.output_locks.clone(),
         last_outputs: Arc::clone(&options.last_outputs),
         root: options.root.clone(),
         spool_dir: spools.path().to_path_buf(),
@@ -359,8 +359,8 @@ fn attempt(
         .iter()
         .try_for_each(|stream| stream.quarantine(pipeline, &context, &quarantine))?;
 
-    let senders = Senders {
-        sinks: writers.iter().map(SinkWriter::sender).collect(),
+    let senders = OutputSenders {
+        sinks: writers.iter().map(SinkThread::sender).collect(),
         quarantine: quarantine.sender(),
     };
     let settings = ExecutorSettings {
@@ -396,7 +396,7 @@ fn attempt(
         _ => drop(runtime),
     }
 
-    let written = finish::Written::new(writers, quarantine);
+    let written = finish::FinishedOutputs::new(writers, quarantine);
     if let Some(turn) = &options.turn {
         turn.wait()?;
         // The runs before this one may not have published everything.
@@ -414,7 +414,7 @@ fn start_workers(threads: usize) -> Result<tokio::runtime::Runtime, EngineError>
         .thread_stack_size(16 << 20)
         .enable_all()
         .build()
-        .map_err(EngineError::engine("cannot start the workers"))
+        .map_err(EngineError::context("cannot start the workers"))
 }
 
 /// Completes the publishes of killed runs. Fails if the pipeline uses an output that is still missing.
@@ -434,7 +434,7 @@ fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError>
 }
 
 /// Whether a pipeline reads or writes an output of a publish that cannot be completed.
-fn concerns(unfinished: &Unfinished, pipeline: &Pipeline, connectors: &Connectors) -> bool {
+fn concerns(unfinished: &UnfinishedCommit, pipeline: &Pipeline, connectors: &Connectors) -> bool {
     let written = pipeline.sinks.iter().map(|sink| {
         (
             sink.location.path.as_str(),
@@ -447,7 +447,7 @@ fn concerns(unfinished: &Unfinished, pipeline: &Pipeline, connectors: &Connector
         .iter()
         .map(|path| connectors.declared_path(path))
         .collect();
-    !Graph::new([(used, Vec::new()), (Vec::new(), outputs)])
+    !ScenarioGraph::new([(used, Vec::new()), (Vec::new(), outputs)])
         .upstream(0)
         .is_empty()
 }
@@ -486,7 +486,7 @@ fn watch_signals(
     std::thread::Builder::new()
         .name("signals".to_owned())
         .spawn(watch)
-        .map_err(EngineError::engine("cannot start a thread"))?;
+        .map_err(EngineError::context("cannot start a thread"))?;
     Ok((overdue, is_done))
 }
 

@@ -2,19 +2,21 @@
 //!
 //! If the first step only keeps some rows, a database or a table with partitions does not have to send the others.
 
-use runi_io::source::{Comparison, contract_schema};
+use runi_io::source::{ColumnComparison, contract_schema};
 use runi_model::contract::Contract;
-use runi_model::ir::{Node, NodeId, NodeKind, Pipeline, Route, RowAction, RowsNode, SourceNode};
-use runi_sql::{DataFusionEngine, Evaluation};
+use runi_model::ir::{
+    NodeId, NodeKind, Pipeline, PipelineNode, RowAction, RowRoute, RowsNode, SourceNode,
+};
+use runi_sql::{DataFusionEngine, EvaluationContext};
 use std::collections::BTreeMap;
 
 /// What is true for all rows of a source that matter for the results. A source is missing if all of its rows matter, for example because
 /// they are counted.
 pub(super) fn needed_rows(
     pipeline: &Pipeline,
-    evaluation: &Evaluation,
-) -> BTreeMap<NodeId, Vec<Comparison>> {
-    let of_source = |node: &Node| {
+    evaluation: &EvaluationContext,
+) -> BTreeMap<NodeId, Vec<ColumnComparison>> {
+    let of_source = |node: &PipelineNode| {
         let NodeKind::Source(SourceNode {
             contract: Some(contract),
             ..
@@ -40,7 +42,7 @@ pub(super) fn needed_rows(
 
 /// The step that reads a source, if nothing else depends on its rows.
 fn only_step<'p>(pipeline: &'p Pipeline, id: NodeId, contract: &Contract) -> Option<&'p RowsNode> {
-    let contracts = |node: &'p Node| {
+    let contracts = |node: &'p PipelineNode| {
         let of_source = if let NodeKind::Source(source) = &node.kind {
             source.contract.as_ref()
         } else {
@@ -55,7 +57,7 @@ fn only_step<'p>(pipeline: &'p Pipeline, id: NodeId, contract: &Contract) -> Opt
     let is_written = pipeline
         .sinks
         .iter()
-        .any(|sink| sink.input == id && sink.route != Route::Invalid);
+        .any(|sink| sink.input == id && sink.route != RowRoute::Invalid);
     let is_checked = pipeline.checks.iter().any(|check| check.input == id);
     let bindings = pipeline.nodes.iter().flat_map(contracts).chain(
         pipeline

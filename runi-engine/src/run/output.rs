@@ -4,7 +4,7 @@ use crate::quarantine::QuarantineBuilder;
 use arrow::array::RecordBatch;
 
 /// Collected while a piece passes through its tree, and sent afterwards.
-pub(crate) struct Output {
+pub(crate) struct PieceOutput {
     /// One list for each data sink.
     pub(crate) sinks: Vec<Vec<RecordBatch>>,
     /// One list for each node. Empty for nodes that no `select` reads.

@@ -5,14 +5,14 @@ use uuid::Uuid;
 
 /// Counts the input of all sources.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct InputProgress {
     run_id: Option<Uuid>,
     records: AtomicU64,
     bytes: AtomicU64,
     total: AtomicU64,
 }
 
-impl Progress {
+impl InputProgress {
     /// For a single run, whose id is then known before it starts.
     pub(crate) fn of_new_run() -> Self {
         Self {

@@ -5,18 +5,18 @@
 
 use super::RunOptions;
 use super::build::written_schema;
-use super::identity::{identity, series};
+use super::identity::{identity, writer_id};
 use crate::error::EngineError;
 use crate::quarantine;
 use chrono::{DateTime, Utc};
-use runi_io::commit::Running;
-use runi_io::connector::{OwnPlace, contract_of};
+use runi_io::commit::RunningMarker;
+use runi_io::connector::{OwnLocation, contract_of};
 use runi_io::digests::directory_digest;
 use runi_io::run_log::{LastOutputs, RunLog, rfc3339};
-use runi_io::sink::{Batch, SinkSpec, Staged};
+use runi_io::sink::{BatchIdentity, BoxedStagedOutput, SinkSpec};
 use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, DriftPolicy, OnFail};
-use runi_model::ir::{Pipeline, Route, SinkNode};
+use runi_model::ir::{Pipeline, RowRoute, SinkNode};
 use runi_model::record::RunRecord;
 use runi_sql::DataFusionSinkQueries;
 use std::path::Path;
@@ -33,7 +33,7 @@ pub struct Promotion<'a> {
     /// The last run of the scenario in the environment that gets them.
     pub current: Option<&'a RunRecord>,
     /// Where this run has written them.
-    pub place: &'a OwnPlace,
+    pub place: &'a OwnLocation,
 }
 
 /// The outputs of a promotion that are ready to be published. Dropping it removes them.
@@ -41,7 +41,7 @@ pub struct Promotion<'a> {
 pub struct StagedPromotion {
     started: DateTime<Utc>,
     run_id: String,
-    outputs: Vec<(String, Staged)>,
+    outputs: Vec<(String, BoxedStagedOutput)>,
 }
 
 impl Promotion<'_> {
@@ -148,12 +148,12 @@ impl Promotion<'_> {
             ..self.run.clone()
         };
 
-        let batch = Batch {
-            series: series(&options.project, self.pipeline),
+        let batch = BatchIdentity {
+            writer_id: writer_id(&options.project, self.pipeline),
             identity: record.batch.clone(),
-            ..Batch::default()
+            ..BatchIdentity::default()
         };
-        let running = Running {
+        let running = RunningMarker {
             record: record.clone(),
             alerts: Vec::new(),
         };
@@ -173,14 +173,14 @@ impl Promotion<'_> {
         refused.map_or(Ok(record), Err)
     }
 
-    /// Reads an output as the run has written it, and writes it to its new place.
+    /// Reads an output as the run has written it, and writes it to its new location.
     fn copy(
         &self,
         sink: &SinkNode,
         run_id: &str,
         options: &RunOptions,
-    ) -> Result<Staged, EngineError> {
-        let schema = if sink.route == Route::Invalid {
+    ) -> Result<BoxedStagedOutput, EngineError> {
+        let schema = if sink.route == RowRoute::Invalid {
             quarantine::schema_for(&sink.location.format)?
         } else {
             written_schema(sink)

@@ -1,12 +1,12 @@
 //! Writes the quarantine in a separate thread: to all `on=invalid` sinks, or to a default file if the scenario has none.
 
 use super::context::RunContext;
-use super::meter::Meter;
+use super::meter::StageMeter;
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
-use runi_io::batches::{Footprint, buffers, divide};
-use runi_io::sink::{Sink, SinkSpec, Staged};
-use runi_model::ir::{Format, Pipeline, Route, SinkNode};
+use runi_io::batches::{MemoryFootprint, buffers, divide};
+use runi_io::sink::{BoxedStagedOutput, SinkSpec, SinkWriter};
+use runi_model::ir::{Pipeline, RowRoute, SinkNode, StorageFormat};
 use runi_model::record::StageKind;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,15 +22,15 @@ const ORDERED_BYTES: usize = 4 << 20;
 const DEPTH: usize = 1;
 
 /// The quarantined rows of one batch of a tree.
-pub(crate) struct Quarantined {
+pub(crate) struct QuarantinedRows {
     pub(crate) tree: usize,
     pub(crate) seq: u64,
     pub(crate) batch: RecordBatch,
 }
 
 pub(crate) struct QuarantineWriter {
-    sender: mpsc::Sender<Quarantined>,
-    thread: JoinHandle<Result<Vec<(String, Staged)>, EngineError>>,
+    sender: mpsc::Sender<QuarantinedRows>,
+    thread: JoinHandle<Result<Vec<(String, BoxedStagedOutput)>, EngineError>>,
 }
 
 impl QuarantineWriter {
@@ -49,7 +49,7 @@ impl QuarantineWriter {
         for sink in pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.route == Route::Invalid)
+            .filter(|sink| sink.route == RowRoute::Invalid)
         {
             writer.open(sink)?;
         }
@@ -58,19 +58,19 @@ impl QuarantineWriter {
         let thread = std::thread::Builder::new()
             .name("quarantine".to_owned())
             .spawn(move || run.in_scope(|| writer.run(receiver)))
-            .map_err(EngineError::engine("cannot start a writer"))?;
+            .map_err(EngineError::context("cannot start a writer"))?;
         Ok(Self { sender, thread })
     }
 
-    pub(crate) fn sender(&self) -> mpsc::Sender<Quarantined> {
+    pub(crate) fn sender(&self) -> mpsc::Sender<QuarantinedRows> {
         self.sender.clone()
     }
 
     /// Waits for the writer. All other senders must be dropped before.
-    pub(crate) fn finish(self) -> Result<Vec<(String, Staged)>, EngineError> {
+    pub(crate) fn finish(self) -> Result<Vec<(String, BoxedStagedOutput)>, EngineError> {
         drop(self.sender);
         self.thread.join().unwrap_or_else(|_| {
-            Err(EngineError::Engine {
+            Err(EngineError::Other {
                 context: "cannot write the quarantine".to_owned(),
                 message: "the writer stopped".to_owned(),
             })
@@ -86,10 +86,10 @@ struct WriterThread {
 
 struct OpenSink {
     name: String,
-    sink: Box<dyn Sink>,
+    sink: Box<dyn SinkWriter>,
     /// Whether the format does not support lists and structs.
     is_flat: bool,
-    meter: Meter,
+    meter: StageMeter,
 }
 
 impl WriterThread {
@@ -102,7 +102,7 @@ impl WriterThread {
             ..
         } = sink;
 
-        let is_flat = matches!(location.format, Format::Csv(_));
+        let is_flat = matches!(location.format, StorageFormat::Csv(_));
         let schema = crate::quarantine::schema_for(&location.format)?;
         let RunContext {
             root,
@@ -127,11 +127,11 @@ impl WriterThread {
             metadata: Vec::new(),
             key: None,
             interrupt: Arc::clone(&self.context.interrupt),
-            claims: self.context.claims.clone(),
+            output_locks: self.context.output_locks.clone(),
             query_engine: None,
         };
 
-        let meter = Meter::new(name, StageKind::Sink, Vec::new(), Vec::new());
+        let meter = StageMeter::new(name, StageKind::Sink, Vec::new(), Vec::new());
         let sink = meter
             .span()
             .in_scope(|| self.context.connectors.write(&spec))?;
@@ -146,10 +146,10 @@ impl WriterThread {
 
     fn run(
         mut self,
-        mut receiver: mpsc::Receiver<Quarantined>,
-    ) -> Result<Vec<(String, Staged)>, EngineError> {
+        mut receiver: mpsc::Receiver<QuarantinedRows>,
+    ) -> Result<Vec<(String, BoxedStagedOutput)>, EngineError> {
         let mut waiting: BTreeMap<(usize, u64, usize), RecordBatch> = BTreeMap::new();
-        let (mut memory, mut arrival) = (Footprint::default(), 0);
+        let (mut memory, mut arrival) = (MemoryFootprint::default(), 0);
 
         while let Some(piece) = receiver.blocking_recv() {
             memory.add(&buffers(&piece.batch));

@@ -17,7 +17,7 @@ use datafusion::physical_plan::{
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use runi_model::ir::QueryNode;
-use runi_sql::{LoadedInput, QuerySession, Wrapped, leave_out};
+use runi_sql::{LoadedInput, QuerySession, WrapperExec, suppress_small_groups};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -25,7 +25,7 @@ use std::sync::atomic::AtomicU64;
 /// The number of batches that fit into the memory of a run. To merge sorted rows, an operator needs several batches of each part.
 const BATCHES: usize = 256;
 
-pub(crate) type Batches = BoxStream<'static, Result<RecordBatch, EngineError>>;
+pub(crate) type QueryBatches = BoxStream<'static, Result<RecordBatch, EngineError>>;
 
 pub(crate) struct QueryPlan {
     plan: Arc<dyn ExecutionPlan>,
@@ -49,9 +49,8 @@ impl QueryPlan {
         let schema = Arc::clone(frame.schema().inner());
         let left_out = Arc::<AtomicU64>::default();
         let logical = match &query.min_group {
-            Some(floor) => {
-                leave_out(frame.logical_plan().clone(), floor, &left_out).map_err(failed)?
-            }
+            Some(floor) => suppress_small_groups(frame.logical_plan().clone(), floor, &left_out)
+                .map_err(failed)?,
             None => frame.logical_plan().clone(),
         };
 
@@ -104,7 +103,7 @@ impl QueryPlan {
         stage: &str,
         row_bytes: usize,
         max_rows: usize,
-    ) -> Result<Vec<Batches>, EngineError> {
+    ) -> Result<Vec<QueryBatches>, EngineError> {
         let Self { plan, context, .. } = self;
         let batch_rows = match context.memory_pool().memory_limit() {
             MemoryLimit::Finite(memory) => {
@@ -158,7 +157,7 @@ fn count_scans(plan: &Arc<dyn ExecutionPlan>, times: usize, scans: &mut BTreeMap
         *scans.entry(scan.view.to_string()).or_default() += times;
     }
     let repeats = plan
-        .downcast_ref::<Wrapped<LoadedInput>>()
+        .downcast_ref::<WrapperExec<LoadedInput>>()
         .is_some_and(|input| input.change.can_repeat);
     for child in plan.children() {
         count_scans(child, if repeats { times * 2 } else { times }, scans);

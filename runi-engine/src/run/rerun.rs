@@ -11,7 +11,7 @@ pub type ForcedSinks = BTreeSet<(String, String)>;
 ///
 /// A rerun never truncates a table, so it is not a full refresh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Rerun {
+pub enum RerunMode {
     /// Skips completed intervals and batches that are already committed.
     #[default]
     No,
@@ -32,7 +32,7 @@ pub struct UnknownSinkError {
     pub candidates: Vec<String>,
 }
 
-impl Rerun {
+impl RerunMode {
     /// Plans a rerun of `pipelines`, either for the named `sink` or for all incremental sinks.
     ///
     /// `recovered` lists the scenarios whose interrupted commit has just been completed. Their

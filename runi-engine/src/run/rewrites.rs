@@ -1,21 +1,21 @@
-//! Records in [`Rewrites`] how an erasure changes the digests of downstream inputs.
+//! Records in [`InputRewrites`] how an erasure changes the digests of downstream inputs.
 
 use super::RunOptions;
+use super::checkpoint::ResumePoint;
 use super::identity::place;
 use super::needed_rows::needed_rows;
-use super::position::Start;
 use crate::error::EngineError;
 use runi_io::StorageError;
 use runi_io::connector::drain;
-use runi_io::rewrites::{Digests, DownstreamSource, Rewrites, lock};
+use runi_io::rewrites::{DownstreamSource, FileDigests, InputRewrites, lock};
 use runi_io::source::{InputFile, ReadBefore, ReadOptions, SourceSpec};
-use runi_model::ir::{Node, NodeKind, SourceNode};
+use runi_model::ir::{NodeKind, PipelineNode, SourceNode};
 use runi_model::record::FileRecord;
-use runi_sql::{Evaluation, RunClock};
+use runi_sql::{EvaluationContext, RunClock};
 
 /// Completes what a killed erasure has left.
 pub(super) fn recover(environment: &str, options: &RunOptions) -> Result<(), EngineError> {
-    if Rewrites::load(&options.root)?.pending.is_empty() {
+    if InputRewrites::load(&options.root)?.pending.is_empty() {
         Ok(())
     } else {
         track(&[], environment, options, || Ok(()))
@@ -30,7 +30,7 @@ pub(crate) fn track<T>(
     change: impl FnOnce() -> Result<T, EngineError>,
 ) -> Result<T, EngineError> {
     let _lock = lock(&options.root, "")?;
-    let mut all = Rewrites::read(&options.root, "")?;
+    let mut all = InputRewrites::read(&options.root, "")?;
     complete(&mut all, environment, options)?;
 
     for reader in readers.iter().filter(|reader| compares_digests(reader)) {
@@ -53,7 +53,7 @@ pub(crate) fn track<T>(
 
 /// The connectors of another environment would read other places.
 fn complete(
-    all: &mut Rewrites,
+    all: &mut InputRewrites,
     environment: &str,
     options: &RunOptions,
 ) -> Result<(), EngineError> {
@@ -76,7 +76,7 @@ fn complete(
         let state = reader.pipeline.cluster_state(&options.project);
         if runi_state::readable_path(&options.root, &state)?.is_dir() {
             let _lock = lock(&options.root, &state)?;
-            let mut own = Rewrites::read(&options.root, &state)?;
+            let mut own = InputRewrites::read(&options.root, &state)?;
             own.earlier.extend(changes.clone());
             own.write(&options.root, &state)?;
         }
@@ -85,7 +85,7 @@ fn complete(
     Ok(())
 }
 
-fn node(reader: &DownstreamSource) -> Option<(&Node, &SourceNode)> {
+fn node(reader: &DownstreamSource) -> Option<(&PipelineNode, &SourceNode)> {
     let node = reader.pipeline.nodes.get(reader.source.index())?;
     if let NodeKind::Source(source) = &node.kind {
         Some((node, source))
@@ -111,7 +111,9 @@ pub(crate) fn check_has_read(
     if !follows_versions(reader) {
         return Ok(());
     }
-    let Some(start) = Start::find(&reader.pipeline, options, true)?.filter(Start::is_later) else {
+    let Some(start) =
+        ResumePoint::find(&reader.pipeline, options, true)?.filter(ResumePoint::is_later)
+    else {
         return Ok(());
     };
     if read(reader, Some(&start.read), options)?
@@ -121,13 +123,13 @@ pub(crate) fn check_has_read(
         return Ok(());
     }
     let slug = &reader.pipeline.slug;
-    Err(EngineError::engine("cannot change the table")(format!(
+    Err(EngineError::context("cannot change the table")(format!(
         "`{slug}` has not read its new rows yet; run `runi run {slug}`, and erase again; in a cluster, use `runi runs trigger {slug} --wait`, \
              and first `runi runs pause` a stream that writes the table"
     )))
 }
 
-fn digests(reader: &DownstreamSource, options: &RunOptions) -> Result<Digests, EngineError> {
+fn digests(reader: &DownstreamSource, options: &RunOptions) -> Result<FileDigests, EngineError> {
     let entry = |InputFile {
                      path,
                      bytes,
@@ -158,7 +160,7 @@ fn digests(reader: &DownstreamSource, options: &RunOptions) -> Result<Digests, E
             EngineError::Storage(StorageError::Drift { .. })
             | EngineError::Storage(StorageError::BadInput { .. })
             | EngineError::Storage(StorageError::BadShape { .. }),
-        ) if !adds_rows => Ok(Digests::new()),
+        ) if !adds_rows => Ok(FileDigests::new()),
         files => Ok(files?.into_iter().map(entry).collect()),
     }
 }
@@ -175,7 +177,7 @@ fn read(
 
     let needed = needed_rows(
         &reader.pipeline,
-        &Evaluation::new(RunClock::now(), options.memory_limit),
+        &EvaluationContext::new(RunClock::now(), options.memory_limit),
     )
     .remove(&node.id)
     .unwrap_or_default();

@@ -19,7 +19,7 @@ pub(super) fn record(record: &mut RunRecord, privacy: &SourcePrivacy) {
 
 pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError {
     match error {
-        EngineError::Storage(_) | EngineError::Engine { .. } => {
+        EngineError::Storage(_) | EngineError::Other { .. } => {
             storage_error(error.into(), privacy).into()
         }
         other => other,
@@ -111,7 +111,7 @@ fn storage_error(error: StorageError, privacy: &SourcePrivacy) -> StorageError {
                 source,
             }
         }
-        StorageError::Engine { context, message } => StorageError::Engine {
+        StorageError::Other { context, message } => StorageError::Other {
             context: privacy.shown_text(&context).into_owned(),
             message: privacy.shown_text(&message).into_owned(),
         },

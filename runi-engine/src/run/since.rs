@@ -3,54 +3,60 @@
 //! A node after the source compares the column with `$since`, which is null in the first run. Databases and partitions are only asked for the rows
 //! that this node keeps.
 
-use super::position::Start;
+use super::checkpoint::ResumePoint;
 use crate::error::EngineError;
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::compute::{cast, max};
 use arrow::datatypes::{DataType, Int64Type, TimeUnit};
 use runi_io::StorageError;
 use runi_io::types::to_arrow;
-use runi_model::ir::{NodeKind, Pipeline, Route, RowAction, SINCE, Since, SourceNode, WriteMode};
+use runi_model::ir::{
+    IncrementalCursor, NodeKind, Pipeline, RowAction, RowRoute, SINCE, SourceNode, WriteMode,
+};
 use runi_model::scalar::Duration;
-use runi_model::sql::{Binding, quote_name};
+use runi_model::sql::{SqlBinding, quote_name};
 use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The greatest value of a column so far.
 #[derive(Debug)]
-pub(crate) struct Greatest {
+pub(crate) struct CursorMaximum {
     column: String,
     /// The value as a number, and its type.
     found: Option<(i64, DataType)>,
     /// The position at which the run starts, and that of the batch which it replaces.
     positions: [Option<String>; 2],
-    pub(crate) counts: Counts,
+    pub(crate) counts: CursorCounts,
 }
 
 /// How many valid rows are after the position at which a run starts. In the first run, rows without a value count, too.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Counts {
+pub(crate) struct CursorCounts {
     /// All of them.
-    pub(crate) new: Buckets,
+    pub(crate) new: CountBuckets,
     /// How many of them are not after the position of the batch that the run replaces.
-    pub(crate) repeated: Buckets,
+    pub(crate) repeated: CountBuckets,
 }
 
 /// Rows are counted by a hash of their value. In a single count, a late row would hide one that is gone.
-pub(crate) type Buckets = [u64; 32];
+pub(crate) type CountBuckets = [u64; 32];
 
 const CONTEXT: &str = "cannot find the newest row";
 
-impl Greatest {
-    pub(crate) fn new(source: &str, since: &Since, start: Option<&Start>) -> Self {
+impl CursorMaximum {
+    pub(crate) fn new(
+        source: &str,
+        since: &IncrementalCursor,
+        start: Option<&ResumePoint>,
+    ) -> Self {
         let positions = start
-            .map(|start| start.positions(&position_name(source, since)))
+            .map(|start| start.positions(&cursor_name(source, since)))
             .unwrap_or_default();
         Self {
             column: since.column.clone(),
             found: None,
             positions,
-            counts: Counts::default(),
+            counts: CursorCounts::default(),
         }
     }
 
@@ -58,7 +64,7 @@ impl Greatest {
         let column = batch
             .column_by_name(&self.column)
             .ok_or_else(|| EngineError::bug(CONTEXT, format!("there is no `{}`", self.column)))?;
-        let numbers = cast(column, &DataType::Int64).map_err(EngineError::engine(CONTEXT))?;
+        let numbers = cast(column, &DataType::Int64).map_err(EngineError::context(CONTEXT))?;
         let numbers = numbers.as_primitive::<Int64Type>();
 
         let [start, replaced] = self
@@ -117,7 +123,7 @@ fn text(value: i64, ty: &DataType) -> Result<String, EngineError> {
     let number: ArrayRef = Arc::new(Int64Array::from(vec![value]));
     let typed = cast(&number, ty)
         .and_then(|typed| cast(&typed, &DataType::Utf8))
-        .map_err(EngineError::engine(CONTEXT))?;
+        .map_err(EngineError::context(CONTEXT))?;
     Ok(typed.as_string::<i32>().value(0).to_owned())
 }
 
@@ -147,7 +153,7 @@ fn moved_back(position: &str, ty: &DataType, lookback: Duration) -> Result<Strin
 }
 
 /// The name of the position of a source. Another column has another one.
-pub(crate) fn position_name(source: &str, since: &Since) -> String {
+pub(crate) fn cursor_name(source: &str, since: &IncrementalCursor) -> String {
     format!("{source}.{}", since.column)
 }
 
@@ -155,15 +161,15 @@ pub(crate) fn position_name(source: &str, since: &Since) -> String {
 ///
 /// # Errors
 /// When earlier runs have no position for a source, and a sink would get its rows twice.
-pub(crate) fn with_positions<'p>(
+pub(crate) fn with_cursors<'p>(
     pipeline: &'p Pipeline,
-    start: &Start,
+    start: &ResumePoint,
 ) -> Result<Cow<'p, Pipeline>, EngineError> {
     let mut known = Vec::new();
     let appends = pipeline
         .sinks
         .iter()
-        .any(|sink| sink.mode == WriteMode::Append && sink.route != Route::Invalid);
+        .any(|sink| sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid);
 
     for node in &pipeline.nodes {
         if let NodeKind::Source(SourceNode {
@@ -187,12 +193,7 @@ pub(crate) fn with_positions<'p>(
         else {
             continue;
         };
-        match start
-            .read
-            .read
-            .values
-            .get(&position_name(&node.name, since))
-        {
+        match start.read.read.values.get(&cursor_name(&node.name, since)) {
             Some(position) => known.push((node.id, position.clone(), since.clone())),
             None if start.is_later() && appends => {
                 return Err(read_in_another_way(
@@ -228,7 +229,7 @@ pub(crate) fn with_positions<'p>(
         }
 
         for (_, binding) in rows.bindings.iter_mut().filter(|(name, _)| name == SINCE) {
-            if let Binding::Value { ty, text } = binding
+            if let SqlBinding::Value { ty, text } = binding
                 && !position.is_empty()
             {
                 *text = Some(match since.lookback {

@@ -1,34 +1,34 @@
 //! Sends rows to the sinks, and applies their routes, contracts and masks.
 
 use super::context::RunContext;
-use super::meter::Meter;
-use super::output::Output;
+use super::meter::StageMeter;
+use super::output::PieceOutput;
 use super::tree::BufferedContract;
-use super::unstorable::Unstorable;
+use super::unstorable::StorabilityCheck;
 use crate::error::EngineError;
 use crate::mask::MaskPlan;
-use crate::rules::keys::Position;
+use crate::rules::keys::BatchPosition;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{Field, Fields, Schema};
 use datafusion::common::ScalarValue;
 use runi_io::batches::without_nulls;
-use runi_io::rows::{DELETED, Rows};
+use runi_io::rows::{DELETED, RowBatch};
 use runi_sql::CompiledExpr;
 use rustc_hash::FxHashSet;
 use std::sync::Arc;
 
 pub(crate) struct SinkStage {
-    /// The index in [`Output::sinks`].
+    /// The index in [`PieceOutput::sinks`].
     pub(crate) slot: usize,
     pub(crate) route: CompiledRoute,
     /// If there is a contract, this is its meter.
-    pub(crate) meter: Arc<Meter>,
+    pub(crate) meter: Arc<StageMeter>,
     /// Selects and casts the columns, but does not mask them.
     pub(crate) project: MaskPlan,
     pub(crate) contract: Option<BufferedContract>,
     /// Finds values that the format does not support.
-    pub(crate) unstorable: Vec<Unstorable>,
+    pub(crate) unstorable: Vec<StorabilityCheck>,
     /// The columns that the quarantine masks.
     pub(crate) sensitive: FxHashSet<String>,
     pub(crate) mask: MaskPlan,
@@ -47,10 +47,10 @@ pub(crate) enum CompiledRoute {
 /// Sends the rows of a node to its sinks.
 pub(crate) fn distribute(
     sinks: &[SinkStage],
-    rows: Rows,
-    at: Position,
+    rows: RowBatch,
+    at: BatchPosition,
     context: &RunContext,
-    out: &mut Output,
+    out: &mut PieceOutput,
 ) -> Result<(), EngineError> {
     let mut rest: Option<BooleanBuffer> = None;
     for sink in sinks {
@@ -68,7 +68,7 @@ pub(crate) fn distribute(
                 sink.push(
                     &rows
                         .filter(&taken)
-                        .map_err(EngineError::engine("cannot filter the rows of a sink"))?,
+                        .map_err(EngineError::context("cannot filter the rows of a sink"))?,
                     at,
                     context,
                     out,
@@ -88,7 +88,7 @@ pub(crate) fn distribute(
         sink.push(
             &rows
                 .filter(&open)
-                .map_err(EngineError::engine("cannot filter the rows of a sink"))?,
+                .map_err(EngineError::context("cannot filter the rows of a sink"))?,
             at,
             context,
             out,
@@ -100,10 +100,10 @@ pub(crate) fn distribute(
 impl SinkStage {
     fn push(
         &self,
-        rows: &Rows,
-        at: Position,
+        rows: &RowBatch,
+        at: BatchPosition,
         context: &RunContext,
-        out: &mut Output,
+        out: &mut PieceOutput,
     ) -> Result<(), EngineError> {
         if rows.is_empty() {
             return Ok(());
@@ -144,10 +144,10 @@ impl SinkStage {
     /// Quarantines rows with values that the format does not support, and returns the others.
     fn quarantine(
         &self,
-        unstorable: &Unstorable,
-        rows: Rows,
-        out: &mut Output,
-    ) -> Result<Rows, EngineError> {
+        unstorable: &StorabilityCheck,
+        rows: RowBatch,
+        out: &mut PieceOutput,
+    ) -> Result<RowBatch, EngineError> {
         let Some(broken) = unstorable.broken(&rows.batch) else {
             return Ok(rows);
         };
@@ -164,11 +164,11 @@ impl SinkStage {
             &self.sensitive,
         )?;
         rows.filter(&!&broken)
-            .map_err(EngineError::engine("cannot filter rows"))
+            .map_err(EngineError::context("cannot filter rows"))
     }
 
     /// Masks the rows and adds them to the output.
-    pub(crate) fn write(&self, rows: &Rows, out: &mut Output) -> Result<(), EngineError> {
+    pub(crate) fn write(&self, rows: &RowBatch, out: &mut PieceOutput) -> Result<(), EngineError> {
         if rows.is_empty() {
             return Ok(());
         }
@@ -176,7 +176,7 @@ impl SinkStage {
         for (name, value) in &self.metadata {
             let column = value
                 .to_array_of_size(batch.num_rows())
-                .map_err(EngineError::engine("cannot add metadata"))?;
+                .map_err(EngineError::context("cannot add metadata"))?;
             batch = with_column(&batch, name, column)?;
         }
         if let Some(deleted) = rows.batch.column_by_name(DELETED) {
@@ -203,5 +203,5 @@ fn with_column(
         .collect::<Fields>();
     let columns = batch.columns().iter().cloned().chain([column]).collect();
     RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
-        .map_err(EngineError::engine("cannot add a column"))
+        .map_err(EngineError::context("cannot add a column"))
 }

@@ -7,7 +7,7 @@ use super::backlog::HeldMemory;
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
 use runi_io::batches::divide;
-use runi_io::sink::{Sink, Staged};
+use runi_io::sink::{BoxedStagedOutput, SinkWriter};
 use std::collections::BTreeMap;
 use std::thread::JoinHandle;
 use tokio::sync::mpsc;
@@ -29,14 +29,18 @@ pub(crate) enum ToSink {
 }
 
 /// The thread that writes one output.
-pub(crate) struct SinkWriter {
+pub(crate) struct SinkThread {
     sender: mpsc::Sender<ToSink>,
     name: String,
-    thread: JoinHandle<Result<Staged, EngineError>>,
+    thread: JoinHandle<Result<BoxedStagedOutput, EngineError>>,
 }
 
-impl SinkWriter {
-    pub(crate) fn start(name: &str, sink: Box<dyn Sink>, span: Span) -> Result<Self, EngineError> {
+impl SinkThread {
+    pub(crate) fn start(
+        name: &str,
+        sink: Box<dyn SinkWriter>,
+        span: Span,
+    ) -> Result<Self, EngineError> {
         let (sender, receiver) = mpsc::channel(DEPTH);
         let work = move || {
             let _inside = span.enter();
@@ -47,7 +51,7 @@ impl SinkWriter {
         let thread = std::thread::Builder::new()
             .name(format!("sink-{name}"))
             .spawn(work)
-            .map_err(EngineError::engine("cannot start a writer"))?;
+            .map_err(EngineError::context("cannot start a writer"))?;
         Ok(Self {
             sender,
             name: name.to_owned(),
@@ -60,10 +64,10 @@ impl SinkWriter {
     }
 
     /// Waits for the writer. All other senders must be dropped before.
-    pub(crate) fn finish(self) -> Result<(String, Staged), EngineError> {
+    pub(crate) fn finish(self) -> Result<(String, BoxedStagedOutput), EngineError> {
         drop(self.sender);
         let staged = self.thread.join().unwrap_or_else(|_| {
-            Err(EngineError::Engine {
+            Err(EngineError::Other {
                 context: "cannot write an output".to_owned(),
                 message: "the writer stopped".to_owned(),
             })
@@ -81,8 +85,8 @@ struct WaitingPiece {
 
 fn write_all(
     mut receiver: mpsc::Receiver<ToSink>,
-    mut sink: Box<dyn Sink>,
-) -> Result<Staged, EngineError> {
+    mut sink: Box<dyn SinkWriter>,
+) -> Result<BoxedStagedOutput, EngineError> {
     let mut waiting: BTreeMap<u64, WaitingPiece> = BTreeMap::new();
     let mut next = 0;
     while let Some(message) = receiver.blocking_recv() {
@@ -112,7 +116,7 @@ fn write_all(
     Ok(sink.finish()?)
 }
 
-fn write(sink: &mut dyn Sink, batches: &[RecordBatch]) -> Result<(), EngineError> {
+fn write(sink: &mut dyn SinkWriter, batches: &[RecordBatch]) -> Result<(), EngineError> {
     // Several columns can share one copy of a long text, but an output needs a copy for each.
     Ok(batches
         .iter()

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// A complete spool file. Its space is free when all clones are dropped.
 #[derive(Debug, Clone)]
-pub(crate) struct Spooled {
+pub(crate) struct FinishedSpool {
     file: Arc<SealedFile>,
     batches: usize,
 }
@@ -45,7 +45,7 @@ impl SpoolWriter {
             return Ok(());
         }
         let block = encode(batch, &self.schema)
-            .map_err(EngineError::engine("cannot write a spool file"))?;
+            .map_err(EngineError::context("cannot write a spool file"))?;
         self.file
             .append(block)
             .map_err(EngineError::io("write", &self.directory))?;
@@ -53,15 +53,15 @@ impl SpoolWriter {
         Ok(())
     }
 
-    pub(crate) fn finish(self) -> Spooled {
-        Spooled {
+    pub(crate) fn finish(self) -> FinishedSpool {
+        FinishedSpool {
             file: Arc::new(self.file),
             batches: self.batches,
         }
     }
 }
 
-impl Spooled {
+impl FinishedSpool {
     /// Reads the batch with this index, in the order in which they were written.
     pub(crate) fn batch(&self, index: usize) -> Result<RecordBatch, ArrowError> {
         decode(&self.file.read(index)?.ok_or_else(missing)?)

@@ -1,14 +1,14 @@
 //! Applies a row-level step. `Then` conditions are steps without actions.
 
 use super::context::RunContext;
-use super::meter::Meter;
-use super::output::Output;
+use super::meter::StageMeter;
+use super::output::PieceOutput;
 use super::slices::RemoteRows;
 use crate::error::EngineError;
 use crate::steps::{FailedRows, RowStep};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::SchemaRef;
-use runi_io::rows::Rows;
+use runi_io::rows::RowBatch;
 use runi_model::contract::OnFail;
 use runi_model::ir::RowsNode;
 use runi_model::record::StageKind;
@@ -17,7 +17,7 @@ use rustc_hash::FxHashSet;
 use std::sync::Arc;
 
 pub(crate) struct StepStage {
-    pub(crate) meter: Arc<Meter>,
+    pub(crate) meter: Arc<StageMeter>,
     step: RowStep,
     /// The slice that applies the step instead of this process.
     remote: Option<RemoteRows>,
@@ -41,7 +41,7 @@ impl StepStage {
             .into_iter()
             .map(|(rule, title)| (rule, title, node.on_fail))
             .collect();
-        let meter = Arc::new(Meter::new(name, kind, step.clauses(), rules));
+        let meter = Arc::new(StageMeter::new(name, kind, step.clauses(), rules));
 
         let too_large = [
             TooLarge::Value(SizeLimits::in_config(&context.evaluation.options)),
@@ -67,9 +67,13 @@ impl StepStage {
     }
 
     /// Returns the valid rows. Counts the others and quarantines rows that fail.
-    pub(crate) fn apply(&self, rows: Rows, out: &mut Output) -> Result<Rows, EngineError> {
+    pub(crate) fn apply(
+        &self,
+        rows: RowBatch,
+        out: &mut PieceOutput,
+    ) -> Result<RowBatch, EngineError> {
         if rows.is_empty() {
-            return Ok(Rows {
+            return Ok(RowBatch {
                 batch: arrow::array::RecordBatch::new_empty(self.output_schema()),
                 origin: None,
             });
@@ -97,7 +101,7 @@ impl StepStage {
         })
     }
 
-    fn quarantine(&self, failed: &FailedRows, out: &mut Output) -> Result<(), EngineError> {
+    fn quarantine(&self, failed: &FailedRows, out: &mut PieceOutput) -> Result<(), EngineError> {
         if failed.policy == OnFail::Fail {
             let title = failed
                 .reasons

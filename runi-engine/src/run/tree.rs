@@ -1,28 +1,28 @@
 //! Pushes rows through a tree: a source or a `select` with all row-level stages that follow it.
 //!
-//! This is synchronous and usually does no I/O: the input is a piece of rows, and the result is an [`Output`]. If a contract has keys, its
+//! This is synchronous and usually does no I/O: the input is a piece of rows, and the result is an [`PieceOutput`]. If a contract has keys, its
 //! rows wait until all of them were read, and then continue in order.
 
 use super::buffer::{BufferedBatch, RowBuffer};
 use super::context::RunContext;
 use super::contract_stage::ContractStage;
-use super::meter::Meter;
-use super::output::Output;
+use super::meter::StageMeter;
+use super::output::PieceOutput;
 use super::sink_stage::SinkStage;
 use super::step_stage::StepStage;
-use super::stream::Repeated;
+use super::stream::RepeatedRows;
 use crate::error::EngineError;
-use crate::rules::keys::Position;
+use crate::rules::keys::BatchPosition;
 use crate::rules::references::ReferenceSet;
 use arrow::datatypes::SchemaRef;
-use runi_io::rows::{CellFailures, Malformed, Rows};
+use runi_io::rows::{CellFailures, MalformedRecord, RowBatch};
 use runi_model::ir::NodeId;
 use runi_model::lock;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-pub(crate) struct Tree {
+pub(crate) struct StageTree {
     pub(crate) root: NodeId,
     pub(crate) stages: BTreeMap<NodeId, NodeStage>,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Tree {
 pub(crate) struct NodeStage {
     pub(crate) id: NodeId,
     /// The row counts for `read`, `valid` and `invalid` in assertions.
-    pub(crate) meter: Arc<Meter>,
+    pub(crate) meter: Arc<StageMeter>,
     /// A row-level step, or the `Then` conditions of a `select`.
     pub(crate) step: Option<StepStage>,
     /// The contract of a source or a step.
@@ -61,7 +61,7 @@ impl ReferenceCollector {
     pub(crate) fn new(column: &str, schema: &SchemaRef) -> Result<Self, EngineError> {
         let at = schema
             .index_of(column)
-            .map_err(EngineError::engine("cannot find a referenced column"))?;
+            .map_err(EngineError::context("cannot find a referenced column"))?;
         Ok(Self {
             column: column.to_owned(),
             at,
@@ -69,7 +69,7 @@ impl ReferenceCollector {
         })
     }
 
-    fn add(&self, rows: &Rows) -> Result<(), EngineError> {
+    fn add(&self, rows: &RowBatch) -> Result<(), EngineError> {
         lock(&self.values).add(rows.batch.column(self.at))
     }
 }
@@ -91,12 +91,12 @@ impl BufferedContract {
     /// Returns the valid rows. `None` if the rows must wait.
     pub(crate) fn check(
         &self,
-        rows: &Rows,
+        rows: &RowBatch,
         failures: &[CellFailures],
-        at: Position,
+        at: BatchPosition,
         context: &RunContext,
-        out: &mut Output,
-    ) -> Result<Option<Rows>, EngineError> {
+        out: &mut PieceOutput,
+    ) -> Result<Option<RowBatch>, EngineError> {
         let meter = Arc::clone(&self.stage.meter);
         meter.timed(|| {
             meter.add_input(rows.len());
@@ -125,8 +125,8 @@ impl BufferedContract {
     /// Checks the waiting rows. Call it after the last row. Passes the valid rows to `next`, in order and with a new output for each batch.
     pub(crate) fn flush(
         &self,
-        new_output: &dyn Fn() -> Output,
-        next: &mut dyn FnMut(Position, Rows, Output) -> Result<(), EngineError>,
+        new_output: &dyn Fn() -> PieceOutput,
+        next: &mut dyn FnMut(BatchPosition, RowBatch, PieceOutput) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
         self.stage.finish_keys()?;
         let mut buffer = std::mem::take(&mut *lock(&self.buffer));
@@ -167,13 +167,13 @@ impl BufferedContract {
 
 impl NodeStage {
     /// The meter of each part, in the order of the rows. Some parts share a meter.
-    pub(crate) fn meters(&self) -> Vec<&Arc<Meter>> {
+    pub(crate) fn meters(&self) -> Vec<&Arc<StageMeter>> {
         let mut all = vec![&self.meter];
         all.extend(self.step.iter().map(|step| &step.meter));
         all.extend(self.contract.iter().map(|contract| &contract.stage.meter));
         all.extend(self.checks.iter().map(|checks| &checks.meter));
         all.extend(self.sinks.iter().map(|sink| &sink.meter));
-        let mut meters: Vec<&Arc<Meter>> = Vec::new();
+        let mut meters: Vec<&Arc<StageMeter>> = Vec::new();
         for meter in all {
             if !meters.iter().any(|other| Arc::ptr_eq(other, meter)) {
                 meters.push(meter);
@@ -183,7 +183,7 @@ impl NodeStage {
     }
 }
 
-impl Tree {
+impl StageTree {
     fn stage(&self, id: NodeId) -> Result<&NodeStage, EngineError> {
         self.stages
             .get(&id)
@@ -193,12 +193,12 @@ impl Tree {
     /// Pushes a batch of the source through the tree.
     pub(crate) fn push_source(
         &self,
-        rows: &Rows,
+        rows: &RowBatch,
         failures: &[CellFailures],
-        malformed: &[Malformed],
-        at: Position,
+        malformed: &[MalformedRecord],
+        at: BatchPosition,
         context: &RunContext,
-        out: &mut Output,
+        out: &mut PieceOutput,
     ) -> Result<(), EngineError> {
         let root = self.stage(self.root)?;
         match &root.contract {
@@ -219,7 +219,7 @@ impl Tree {
         if root
             .contract
             .as_ref()
-            .is_some_and(|contract| matches!(contract.stage.repeated, Some(Repeated::All)))
+            .is_some_and(|contract| matches!(contract.stage.repeated, Some(RepeatedRows::All)))
         {
             root.meter.add_repeated(malformed.len());
         } else if !malformed.is_empty() {
@@ -245,10 +245,10 @@ impl Tree {
     pub(crate) fn push(
         &self,
         id: NodeId,
-        rows: &Rows,
-        at: Position,
+        rows: &RowBatch,
+        at: BatchPosition,
         context: &RunContext,
-        out: &mut Output,
+        out: &mut PieceOutput,
     ) -> Result<(), EngineError> {
         let stage = self.stage(id)?;
         let rows = match &stage.step {
@@ -268,10 +268,10 @@ impl Tree {
     fn forward(
         &self,
         stage: &NodeStage,
-        rows: &Rows,
-        at: Position,
+        rows: &RowBatch,
+        at: BatchPosition,
         context: &RunContext,
-        out: &mut Output,
+        out: &mut PieceOutput,
     ) -> Result<(), EngineError> {
         stage.rows_out.fetch_add(rows.len() as u64, Relaxed);
         if rows.is_empty() {
@@ -336,9 +336,9 @@ impl Tree {
     pub(crate) fn flush(
         &self,
         context: &RunContext,
-        new_output: &dyn Fn() -> Output,
+        new_output: &dyn Fn() -> PieceOutput,
         root_done: &dyn Fn(),
-        deliver: &mut dyn FnMut(Output) -> Result<(), EngineError>,
+        deliver: &mut dyn FnMut(PieceOutput) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
         for stage in self.stages.values() {
             if let Some(contract) = &stage.contract {

@@ -6,19 +6,19 @@ use std::sync::{Condvar, Mutex, PoisonError};
 
 /// The right of a run to publish.
 #[derive(Debug, Default)]
-pub struct Turn {
-    state: Mutex<State>,
+pub struct CommitTurn {
+    state: Mutex<TurnState>,
     decided: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct TurnState {
     /// Whether the run may publish. `None` while runs before it have not ended.
     is_given: Option<bool>,
     has_arrived: bool,
 }
 
-impl Turn {
+impl CommitTurn {
     /// Lets the run publish, or tells it that it never will.
     pub(crate) fn decide(&self, is_given: bool) {
         lock(&self.state).is_given.get_or_insert(is_given);

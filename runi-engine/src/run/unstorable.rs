@@ -1,6 +1,6 @@
 //! Finds values that the format of a sink cannot store. Their rows are quarantined, because any replacement would be a different value.
 
-use crate::quarantine::Reason;
+use crate::quarantine::QuarantineReason;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::cast;
@@ -8,18 +8,18 @@ use arrow::datatypes::{DataType, Float16Type, Float32Type, Float64Type, SchemaRe
 use memchr::memchr;
 use runi_io::batches::without_nulls;
 use runi_model::contract::Mask;
-use runi_model::ir::{Format, Location, NonFiniteFloats, SinkColumn};
+use runi_model::ir::{DataLocation, NonFiniteFloats, SinkColumn, StorageFormat};
 
 /// Why a value cannot be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum UnstorableReason {
     /// JSON has no NaN and no infinity. Lists, structs and maps are also JSON in CSV files and in databases.
     NotFinite,
     /// PostgreSQL has no texts with a zero byte.
     ZeroByte,
 }
 
-impl Flaw {
+impl UnstorableReason {
     pub(crate) const ALL: [Self; 2] = [Self::NotFinite, Self::ZeroByte];
 
     /// The ID and the title of the rule that such a value breaks.
@@ -30,7 +30,7 @@ impl Flaw {
         }
     }
 
-    fn reason(self, column: &str, store: &str) -> Reason {
+    fn reason(self, column: &str, store: &str) -> QuarantineReason {
         let (title, error) = match self {
             Self::NotFinite => (
                 "is finite",
@@ -41,7 +41,7 @@ impl Flaw {
                 "a zero byte, which PostgreSQL cannot store".to_owned(),
             ),
         };
-        Reason {
+        QuarantineReason {
             rule: format!("{}:{column}", self.rule().0),
             title: format!("{column} {title}"),
             error: format!("`{column}` contains {error}"),
@@ -49,7 +49,7 @@ impl Flaw {
     }
 
     /// Whether a column can have this flaw when it is written.
-    fn concerns(self, format: &Format, ty: &DataType, mask: Option<&Mask>) -> bool {
+    fn concerns(self, format: &StorageFormat, ty: &DataType, mask: Option<&Mask>) -> bool {
         let capabilities = format.capabilities();
         let lacks_floats = match capabilities.non_finite_floats {
             NonFiniteFloats::Anywhere => false,
@@ -71,16 +71,20 @@ impl Flaw {
 
 /// The columns of a sink that must not have a flaw.
 #[derive(Debug)]
-pub(crate) struct Unstorable {
-    pub(crate) flaw: Flaw,
+pub(crate) struct StorabilityCheck {
+    pub(crate) flaw: UnstorableReason,
     columns: Vec<usize>,
     /// What cannot store the values, for messages.
     store: String,
 }
 
-impl Unstorable {
+impl StorabilityCheck {
     /// One for each flaw that the columns of the sink can have.
-    pub(crate) fn of(location: &Location, written: &[SinkColumn], schema: &SchemaRef) -> Vec<Self> {
+    pub(crate) fn of(
+        location: &DataLocation,
+        written: &[SinkColumn],
+        schema: &SchemaRef,
+    ) -> Vec<Self> {
         let mask = |name: &str| {
             written
                 .iter()
@@ -89,12 +93,12 @@ impl Unstorable {
                 .as_ref()
         };
 
-        let with = |flaw: Flaw| {
+        let with = |flaw: UnstorableReason| {
             let fields = schema.fields().iter().enumerate();
             let fields = fields.filter(|(_, field)| {
                 flaw.concerns(&location.format, field.data_type(), mask(field.name()))
             });
-            let store = if let Format::Database { system, .. } = location.format {
+            let store = if let StorageFormat::Database { system, .. } = location.format {
                 system.to_string()
             } else {
                 "JSON".to_owned()
@@ -106,7 +110,7 @@ impl Unstorable {
             }
         };
 
-        Flaw::ALL
+        UnstorableReason::ALL
             .into_iter()
             .map(with)
             .filter(|found| !found.columns.is_empty())
@@ -126,7 +130,7 @@ impl Unstorable {
     }
 
     /// One for each column of a row that has the flaw.
-    pub(crate) fn reasons(&self, batch: &RecordBatch, row: usize) -> Vec<Reason> {
+    pub(crate) fn reasons(&self, batch: &RecordBatch, row: usize) -> Vec<QuarantineReason> {
         let broken = |at: &&usize| {
             batch
                 .columns()
@@ -161,39 +165,39 @@ fn contains(ty: &DataType, is_wanted: fn(&DataType) -> bool) -> bool {
 }
 
 /// The values that have the flaw, or contain one that has. `None` if the type cannot have it.
-fn flawed(array: &ArrayRef, flaw: Flaw) -> Option<BooleanBuffer> {
+fn flawed(array: &ArrayRef, flaw: UnstorableReason) -> Option<BooleanBuffer> {
     let of_part = |part: &ArrayRef| flawed(part, flaw);
     let any = |child: &BooleanBuffer, from: i32, to: i32| {
         (from..to).any(|at| usize::try_from(at).is_ok_and(|at| child.value(at)))
     };
 
     let broken = match array.data_type() {
-        DataType::Float16 if flaw == Flaw::NotFinite => {
+        DataType::Float16 if flaw == UnstorableReason::NotFinite => {
             let values = array.as_primitive::<Float16Type>().values();
             BooleanBuffer::collect_bool(array.len(), |row| {
                 values.get(row).is_some_and(|value| !value.is_finite())
             })
         }
-        DataType::Float32 if flaw == Flaw::NotFinite => {
+        DataType::Float32 if flaw == UnstorableReason::NotFinite => {
             let values = array.as_primitive::<Float32Type>().values();
             BooleanBuffer::collect_bool(array.len(), |row| {
                 values.get(row).is_some_and(|value| !value.is_finite())
             })
         }
-        DataType::Float64 if flaw == Flaw::NotFinite => {
+        DataType::Float64 if flaw == UnstorableReason::NotFinite => {
             let values = array.as_primitive::<Float64Type>().values();
             BooleanBuffer::collect_bool(array.len(), |row| {
                 values.get(row).is_some_and(|value| !value.is_finite())
             })
         }
-        ty if flaw == Flaw::ZeroByte && is_text(ty) => {
+        ty if flaw == UnstorableReason::ZeroByte && is_text(ty) => {
             let texts = cast(array, &DataType::Utf8View).ok()?;
             let texts = texts.as_string_view();
             BooleanBuffer::collect_bool(array.len(), |row| {
                 memchr(0, texts.value(row).as_bytes()).is_some()
             })
         }
-        ty if flaw == Flaw::ZeroByte && runi_io::json::is_json(ty) => {
+        ty if flaw == UnstorableReason::ZeroByte && runi_io::json::is_json(ty) => {
             // After two backslashes, `u0000` is plain text.
             let has_zero = |text: &str| {
                 text.contains(r"\u0000") && text.split(r"\\").any(|part| part.contains(r"\u0000"))

@@ -1,13 +1,13 @@
 //! Plans and runs backfills: one run for each missing or stale interval of each scenario.
 
-use super::{Event, Summary, run_all};
+use super::{RunnerEvent, RunnerSummary, run_all};
 use crate::EngineError;
-use crate::intervals::Notes;
+use crate::intervals::IntervalMarkers;
 use crate::run::RunOptions;
-use runi_io::Blame;
-use runi_io::connector::Done;
+use runi_io::ErrorCategory;
+use runi_io::connector::IntervalCompletion;
 use runi_io::run_log::RunLog;
-use runi_model::graph::Graph;
+use runi_model::graph::ScenarioGraph;
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::ir::{Pipeline, SinkNode, WriteMode};
 use runi_model::record::{RunRecord, RunStatus};
@@ -124,7 +124,7 @@ impl IntervalSpan {
 }
 
 /// The latest run of each interval of one scenario.
-type IntervalRuns = BTreeMap<Interval, Done>;
+type IntervalRuns = BTreeMap<Interval, IntervalCompletion>;
 
 /// Decides which intervals to run, and keeps their completion markers up to date.
 #[derive(Debug)]
@@ -132,10 +132,10 @@ pub struct BackfillPlanner<'a> {
     pipelines: &'a [Pipeline],
     options: &'a RunOptions,
     /// By scenario slug.
-    notes: BTreeMap<&'a str, Notes<'a>>,
-    failure: Option<Blame>,
+    notes: BTreeMap<&'a str, IntervalMarkers<'a>>,
+    failure: Option<ErrorCategory>,
     /// The completed intervals that will be rerun, by scenario slug.
-    repeated: BTreeMap<(&'a str, Interval), Done>,
+    repeated: BTreeMap<(&'a str, Interval), IntervalCompletion>,
 }
 
 impl<'a> BackfillPlanner<'a> {
@@ -145,7 +145,7 @@ impl<'a> BackfillPlanner<'a> {
         let notes = pipelines
             .iter()
             .filter(|pipeline| pipeline.interval.is_some())
-            .map(|pipeline| (&*pipeline.slug, Notes::of(pipeline, options)))
+            .map(|pipeline| (&*pipeline.slug, IntervalMarkers::of(pipeline, options)))
             .collect();
         Self {
             pipelines,
@@ -174,7 +174,7 @@ impl<'a> BackfillPlanner<'a> {
             };
         }
 
-        let graph = Graph::new(
+        let graph = ScenarioGraph::new(
             self.pipelines
                 .iter()
                 .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
@@ -193,7 +193,7 @@ impl<'a> BackfillPlanner<'a> {
                 Ok(done) => done,
                 // Let the runs report the error: they can be retried, and other scenarios continue.
                 Err(error) => {
-                    self.failure = Some(error.blame());
+                    self.failure = Some(error.category());
                     notify(pipeline, BackfillNotice::UnreadableMarkers { unit, error });
                     let records = RunLog::at(&self.options.root)
                         .records()
@@ -229,7 +229,7 @@ impl<'a> BackfillPlanner<'a> {
 
             for interval in missing {
                 runs.push((interval.start(), pipeline.during(interval)));
-                let placeholder = Done {
+                let placeholder = IntervalCompletion {
                     run_id: PLANNED.to_owned(),
                     code: String::new(),
                 };
@@ -249,7 +249,7 @@ impl<'a> BackfillPlanner<'a> {
     }
 
     /// Runs the result of [`Self::plan`] with [`run_all`], marking each successful interval as
-    /// complete. A marker that cannot be written is reported as [`Event::MarkerFailed`].
+    /// complete. A marker that cannot be written is reported as [`RunnerEvent::MarkerFailed`].
     ///
     /// # Errors
     /// If the pipelines form a cycle.
@@ -258,18 +258,18 @@ impl<'a> BackfillPlanner<'a> {
         planned: &[Pipeline],
         options: &RunOptions,
         keep_going: bool,
-        on_event: &mut dyn FnMut(Event<'_>),
-    ) -> Result<Summary, EngineError> {
+        on_event: &mut dyn FnMut(RunnerEvent<'_>),
+    ) -> Result<RunnerSummary, EngineError> {
         run_all(planned, options, keep_going, &mut |event| match event {
-            Event::Started { pipeline, .. } => {
+            RunnerEvent::Started { pipeline, .. } => {
                 self.retract_marker(pipeline);
                 on_event(event);
             }
-            Event::Finished(outcome) => {
+            RunnerEvent::Finished(outcome) => {
                 on_event(event);
                 if let Err(error) = self.mark_complete(&outcome.record) {
-                    self.failure = Some(error.blame());
-                    on_event(Event::MarkerFailed {
+                    self.failure = Some(error.category());
+                    on_event(RunnerEvent::MarkerFailed {
                         slug: &outcome.record.slug,
                         error: &error,
                     });
@@ -281,7 +281,7 @@ impl<'a> BackfillPlanner<'a> {
 
     /// The category of the last error from reading or writing a marker, if there was one.
     #[must_use]
-    pub fn failure(&self) -> Option<Blame> {
+    pub fn failure(&self) -> Option<ErrorCategory> {
         self.failure
     }
 
@@ -337,7 +337,7 @@ impl<'a> BackfillPlanner<'a> {
                 code,
             };
 
-            for (interval, Done { code, .. }) in self.done(pipeline)? {
+            for (interval, IntervalCompletion { code, .. }) in self.done(pipeline)? {
                 match spans
                     .last_mut()
                     .filter(|before| before.scenario == pipeline.slug)
@@ -356,11 +356,14 @@ impl<'a> BackfillPlanner<'a> {
     }
 
     /// The intervals that the outputs of a scenario have.
-    fn done(&self, pipeline: &Pipeline) -> Result<BTreeMap<Interval, Done>, EngineError> {
+    fn done(
+        &self,
+        pipeline: &Pipeline,
+    ) -> Result<BTreeMap<Interval, IntervalCompletion>, EngineError> {
         let mut done = self
             .notes
             .get(&*pipeline.slug)
-            .map(Notes::read)
+            .map(IntervalMarkers::read)
             .transpose()?
             .unwrap_or_default();
         done.retain(|interval, _| Some(interval.unit) == pipeline.interval);
@@ -369,7 +372,11 @@ impl<'a> BackfillPlanner<'a> {
 }
 
 /// Whether an overlapping upstream interval has run, or will run, after `last`.
-fn is_stale(interval: Interval, last: &Done, upstream: &[&(IntervalUnit, IntervalRuns)]) -> bool {
+fn is_stale(
+    interval: Interval,
+    last: &IntervalCompletion,
+    upstream: &[&(IntervalUnit, IntervalRuns)],
+) -> bool {
     upstream.iter().any(|(unit, runs)| {
         runs.range(unit.containing(interval.start())..)
             .take_while(|(other, _)| other.overlaps(interval))
@@ -418,14 +425,14 @@ fn out_of_order(
 }
 
 /// The intervals of a scenario that have succeeded on this machine.
-fn logged(pipeline: &Pipeline, records: &[RunRecord]) -> BTreeMap<Interval, Done> {
+fn logged(pipeline: &Pipeline, records: &[RunRecord]) -> BTreeMap<Interval, IntervalCompletion> {
     let is_own = |record: &&RunRecord| {
         record.slug == pipeline.slug && record.environment == pipeline.environment
     };
     let run = |record: &RunRecord| {
         Some((
             record.interval.as_ref()?.parse().ok()?,
-            Done {
+            IntervalCompletion {
                 run_id: record.run_id.clone(),
                 code: String::new(),
             },

@@ -1,6 +1,6 @@
 //! A run that computes its rows while the runs before it have not ended.
 
-use crate::run::{Progress, RunOptions, RunOutcome, Turn, run};
+use crate::run::{CommitTurn, InputProgress, RunOptions, RunOutcome, run};
 use runi_model::ir::Pipeline;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -12,8 +12,8 @@ const STACK: usize = 64 << 20;
 
 /// Dropping it stops the run, which then leaves no trace.
 pub(super) struct EarlyRun<'scope> {
-    pub(super) progress: Arc<Progress>,
-    turn: Arc<Turn>,
+    pub(super) progress: Arc<InputProgress>,
+    turn: Arc<CommitTurn>,
     interrupt: Arc<AtomicBool>,
     thread: Option<ScopedJoinHandle<'scope, RunOutcome>>,
 }
@@ -26,7 +26,7 @@ impl<'scope> EarlyRun<'scope> {
         options: &RunOptions,
     ) -> Option<Self> {
         let (progress, turn, interrupt) = (
-            Arc::new(Progress::of_new_run()),
+            Arc::new(InputProgress::of_new_run()),
             Arc::default(),
             Arc::default(),
         );

@@ -10,11 +10,11 @@ mod order;
 pub use backfill::{BackfillError, BackfillNotice, BackfillPlanner, IntervalRange, IntervalSpan};
 
 use crate::error::EngineError;
-use crate::run::{Progress, RunOptions, RunOutcome, catch_up, run};
+use crate::run::{InputProgress, RunOptions, RunOutcome, catch_up, run};
 use early::EarlyRun;
-use order::Order;
+use order::PipelineOrder;
 use runi_http::RetryPolicy;
-use runi_io::{Blame, StorageError};
+use runi_io::{ErrorCategory, StorageError};
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRun, NotRunReason, RunStatus};
 use std::collections::BTreeMap;
@@ -24,11 +24,11 @@ use std::time::{Duration, Instant};
 
 /// The progress of [`run_all`].
 #[derive(Debug)]
-pub enum Event<'a> {
+pub enum RunnerEvent<'a> {
     /// A run starts. `progress` is updated until the run ends.
     Started {
         pipeline: &'a Pipeline,
-        progress: &'a Arc<Progress>,
+        progress: &'a Arc<InputProgress>,
     },
     /// The last started run succeeded or failed.
     Finished(&'a RunOutcome),
@@ -48,16 +48,16 @@ pub enum Event<'a> {
 
 /// Each pipeline is either in `runs` or in `not_run`.
 #[derive(Debug, Default)]
-pub struct Summary {
+pub struct RunnerSummary {
     /// In the order of execution. A stream has one for each batch.
     pub runs: Vec<RunOutcome>,
     pub not_run: Vec<NotRun>,
 }
 
-impl Summary {
+impl RunnerSummary {
     /// `None` when everything succeeded.
     #[must_use]
-    pub fn blame(&self) -> Option<Blame> {
+    pub fn category(&self) -> Option<ErrorCategory> {
         if self
             .runs
             .iter()
@@ -67,7 +67,7 @@ impl Summary {
                 .iter()
                 .any(|not_run| not_run.reason == NotRunReason::Interrupted)
         {
-            return Some(Blame::Interrupted);
+            return Some(ErrorCategory::Interrupted);
         }
 
         let error = self
@@ -79,9 +79,9 @@ impl Summary {
             self.runs
                 .iter()
                 .any(|run| run.record.status == RunStatus::Failed)
-                .then_some(Blame::Data)
+                .then_some(ErrorCategory::Data)
         };
-        error.map(EngineError::blame).or_else(failed)
+        error.map(EngineError::category).or_else(failed)
     }
 }
 
@@ -99,10 +99,10 @@ pub fn run_all(
     pipelines: &[Pipeline],
     options: &RunOptions,
     keep_going: bool,
-    on_event: &mut dyn FnMut(Event<'_>),
-) -> Result<Summary, EngineError> {
-    let order = Order::of(pipelines)?;
-    let mut summary = Summary::default();
+    on_event: &mut dyn FnMut(RunnerEvent<'_>),
+) -> Result<RunnerSummary, EngineError> {
+    let order = PipelineOrder::of(pipelines)?;
+    let mut summary = RunnerSummary::default();
     let mut blocked: BTreeMap<usize, NotRunReason> = BTreeMap::new();
     let mut stopped: Option<NotRunReason> = None;
 
@@ -132,7 +132,7 @@ pub fn run_all(
                     interval: pipeline.during.clone(),
                     reason,
                 };
-                on_event(Event::NotRun(&not_run));
+                on_event(RunnerEvent::NotRun(&not_run));
                 summary.not_run.push(not_run);
                 continue;
             }
@@ -187,7 +187,7 @@ fn with_retries(
     pipeline: &Pipeline,
     mut early: Option<EarlyRun<'_>>,
     options: &RunOptions,
-    on_event: &mut dyn FnMut(Event<'_>),
+    on_event: &mut dyn FnMut(RunnerEvent<'_>),
     batches: &mut Vec<RunOutcome>,
 ) -> RunOutcome {
     let mut failures = 0;
@@ -198,10 +198,10 @@ fn with_retries(
             catch_up(pipeline, options, on_event, batches)
         } else {
             let progress = early.as_ref().map_or_else(
-                || Arc::new(Progress::of_new_run()),
+                || Arc::new(InputProgress::of_new_run()),
                 |early| Arc::clone(&early.progress),
             );
-            on_event(Event::Started {
+            on_event(RunnerEvent::Started {
                 pipeline,
                 progress: &progress,
             });
@@ -217,7 +217,7 @@ fn with_retries(
                     },
                 )
             });
-            on_event(Event::Finished(&outcome));
+            on_event(RunnerEvent::Finished(&outcome));
             outcome
         };
 
@@ -235,7 +235,7 @@ fn with_retries(
             wait
         };
 
-        on_event(Event::Waiting { pipeline, wait });
+        on_event(RunnerEvent::Waiting { pipeline, wait });
         let start = Instant::now();
         while start.elapsed() < wait && !options.interrupt.load(Relaxed) {
             std::thread::sleep(Duration::from_millis(20));
@@ -255,7 +255,8 @@ fn next_attempt(pipeline: &Pipeline, outcome: &RunOutcome, failures: u32) -> Opt
     let retry = pipeline.retry.filter(|retry| failures < retry.times)?;
     // Nobody starts the slice of a step again.
     let may_go_away = outcome.error.as_ref().is_some_and(|error| {
-        error.blame() == Blame::Environment && !matches!(error, EngineError::SliceLost { .. })
+        error.category() == ErrorCategory::Environment
+            && !matches!(error, EngineError::SliceLost { .. })
     });
     if !may_go_away {
         return None;

@@ -1,17 +1,17 @@
 //! The order of the runs of one command.
 
 use crate::error::EngineError;
-use runi_model::graph::Graph;
+use runi_model::graph::ScenarioGraph;
 use runi_model::interval::Interval;
 use runi_model::ir::{Pipeline, RecordFormat, SourceNode};
 use std::collections::{BTreeMap, HashMap};
 
 /// Pipelines, each after those from which it reads. All numbers are positions in this order.
-pub(super) struct Order<'a> {
+pub(super) struct PipelineOrder<'a> {
     pub(super) pipelines: Vec<&'a Pipeline>,
     /// Has a node for each path that is read. Otherwise, ten thousand days that write a table and as many that read it would need an edge for
     /// each pair.
-    graph: Graph,
+    graph: ScenarioGraph,
     /// The node of each pipeline.
     nodes: Vec<usize>,
     /// For each node, the number of pipelines that have to end before it is complete.
@@ -19,7 +19,7 @@ pub(super) struct Order<'a> {
     intervals: Vec<Option<Interval>>,
 }
 
-impl<'a> Order<'a> {
+impl<'a> PipelineOrder<'a> {
     /// # Errors
     /// When the pipelines read each other's output in a cycle.
     pub(super) fn of(given: &'a [Pipeline]) -> Result<Self, EngineError> {
@@ -34,7 +34,7 @@ impl<'a> Order<'a> {
 
         let paths = inputs.len();
         let of_paths = inputs.iter().map(|input| (Some(*input), Vec::new()));
-        let writers = Graph::new(
+        let writers = ScenarioGraph::new(
             of_paths.chain(
                 given
                     .iter()
@@ -46,7 +46,7 @@ impl<'a> Order<'a> {
         let of_pipelines = given
             .iter()
             .map(|pipeline| pipeline.inputs().filter_map(node).collect());
-        let graph = Graph::from_upstream(
+        let graph = ScenarioGraph::from_upstream(
             (0..paths)
                 .map(|path| writers.upstream(path).to_vec())
                 .chain(of_pipelines)

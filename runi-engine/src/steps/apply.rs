@@ -1,9 +1,9 @@
 //! Applies a row-level step to a batch.
 
-use super::isolate::{Evaluated, evaluate};
-use super::{Action, EVAL, FailedRows, RowStep, StepOutput, Target};
+use super::isolate::{EvaluatedRows, evaluate};
+use super::{AssignmentTarget, CompiledAction, EVAL, FailedRows, RowStep, StepOutput};
 use crate::error::EngineError;
-use crate::quarantine::Reason;
+use crate::quarantine::QuarantineReason;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Scalar, UInt32Array, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::filter;
@@ -11,7 +11,7 @@ use arrow::compute::kernels::zip::zip;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use runi_io::batches::{batch_of, without_nulls};
-use runi_io::rows::Rows;
+use runi_io::rows::RowBatch;
 use runi_model::contract::OnFail;
 use runi_sql::CompiledExpr;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ impl RowStep {
     ///
     /// # Errors
     /// When the whole batch is invalid, for example because it has another schema.
-    pub fn apply(&self, rows: Rows) -> Result<StepOutput, EngineError> {
+    pub fn apply(&self, rows: RowBatch) -> Result<StepOutput, EngineError> {
         let mut state = BatchState {
             input: rows.clone(),
             rows,
@@ -65,9 +65,9 @@ impl RowStep {
 
 /// The state of a batch while the step is applied.
 struct BatchState {
-    input: Rows,
+    input: RowBatch,
     /// The current rows.
-    rows: Rows,
+    rows: RowBatch,
     /// For each current row, its index in `input`; `None` means that no row was removed.
     input_rows: Option<UInt32Array>,
     /// The rows that the guards choose; `None` means all rows.
@@ -82,20 +82,20 @@ struct BatchState {
 }
 
 /// The reasons for each row that failed, by its index in the current rows.
-type Reasons = BTreeMap<usize, Vec<Reason>>;
+type FailureReasons = BTreeMap<usize, Vec<QuarantineReason>>;
 
 impl BatchState {
     /// Chooses only rows for which the guard is true.
     fn choose(&mut self, guard: &CompiledExpr) -> Result<(), EngineError> {
-        let Evaluated { values, failures } = self.evaluate(guard)?;
+        let EvaluatedRows { values, failures } = self.evaluate(guard)?;
         self.chosen = Some(self.only_chosen(is_true(&condition(&values)?)));
         self.remove_failed(reasons(guard, failures))
     }
 
-    fn run(&mut self, action: &Action) -> Result<(), EngineError> {
+    fn run(&mut self, action: &CompiledAction) -> Result<(), EngineError> {
         match action {
-            Action::Assign { targets, after } => self.assign(targets, after),
-            Action::Columns { indices, after } => {
+            CompiledAction::Assign { targets, after } => self.assign(targets, after),
+            CompiledAction::Columns { indices, after } => {
                 let columns = indices
                     .iter()
                     .filter_map(|index| self.rows.batch.columns().get(*index))
@@ -103,12 +103,12 @@ impl BatchState {
                     .collect();
                 self.replace(columns, after)
             }
-            Action::Where {
+            CompiledAction::Where {
                 clause,
                 keep,
                 condition: sql,
             } => {
-                let Evaluated { values, failures } = self.evaluate(sql)?;
+                let EvaluatedRows { values, failures } = self.evaluate(sql)?;
                 let truth = is_true(&condition(&values)?);
                 let dropped = self.only_chosen(if *keep { !&truth } else { truth });
 
@@ -136,31 +136,31 @@ impl BatchState {
 
     fn assign(
         &mut self,
-        targets: &[(Target, CompiledExpr)],
+        targets: &[(AssignmentTarget, CompiledExpr)],
         after: &SchemaRef,
     ) -> Result<(), EngineError> {
         let mut columns = self.rows.batch.columns().to_vec();
-        let mut failed = Reasons::new();
+        let mut failed = FailureReasons::new();
         for (target, value) in targets {
-            let Evaluated { values, failures } = self.evaluate(value)?;
+            let EvaluatedRows { values, failures } = self.evaluate(value)?;
             for (row, new) in reasons(value, failures) {
                 failed.entry(row).or_default().extend(new);
             }
             let old = match target {
-                Target::Replace(index) => columns.get(*index).cloned(),
-                Target::Append => None,
+                AssignmentTarget::Replace(index) => columns.get(*index).cloned(),
+                AssignmentTarget::Append => None,
             };
             let merged = match &self.chosen {
                 Some(chosen) => merge(chosen, values, old)?,
                 None => values,
             };
             match target {
-                Target::Replace(index) => {
+                AssignmentTarget::Replace(index) => {
                     if let Some(column) = columns.get_mut(*index) {
                         *column = merged;
                     }
                 }
-                Target::Append => columns.push(merged),
+                AssignmentTarget::Append => columns.push(merged),
             }
         }
 
@@ -182,9 +182,9 @@ impl BatchState {
 
     /// Checks the `then` conditions for the chosen rows.
     fn check_conditions(&mut self, step: &RowStep) -> Result<(), EngineError> {
-        let mut failed = Reasons::new();
+        let mut failed = FailureReasons::new();
         for (index, then) in step.conditions.iter().enumerate() {
-            let Evaluated { values, failures } = self.evaluate(&then.condition)?;
+            let EvaluatedRows { values, failures } = self.evaluate(&then.condition)?;
             let violating = self.only_chosen(is_false(&condition(&values)?));
             if let Some(total) = self.violations.get_mut(index) {
                 *total += violating.count_set_bits() as u64;
@@ -193,7 +193,7 @@ impl BatchState {
 
             if step.on_fail != OnFail::Warn {
                 for row in violating.set_indices() {
-                    let reason = Reason {
+                    let reason = QuarantineReason {
                         rule: then.rule(),
                         title: then.title.clone(),
                         error: "the condition is false".to_owned(),
@@ -224,12 +224,12 @@ impl BatchState {
         }
     }
 
-    fn evaluate(&self, expr: &CompiledExpr) -> Result<Evaluated, EngineError> {
+    fn evaluate(&self, expr: &CompiledExpr) -> Result<EvaluatedRows, EngineError> {
         evaluate(expr, &self.rows.batch, self.chosen.as_ref())
     }
 
     /// Moves rows that could not be evaluated to `failed`, with the values that they had before the step.
-    fn remove_failed(&mut self, failed: Reasons) -> Result<(), EngineError> {
+    fn remove_failed(&mut self, failed: FailureReasons) -> Result<(), EngineError> {
         if failed.is_empty() {
             return Ok(());
         }
@@ -247,7 +247,11 @@ impl BatchState {
     }
 
     /// Adds `rows` to the rows that failed, and removes the current rows with these reasons.
-    fn move_to_failed(&mut self, rows: Rows, failed: Reasons) -> Result<(), EngineError> {
+    fn move_to_failed(
+        &mut self,
+        rows: RowBatch,
+        failed: FailureReasons,
+    ) -> Result<(), EngineError> {
         let kept = !&bits(self.rows.len(), failed.keys().copied());
         self.failed.push(FailedRows {
             rows,
@@ -321,8 +325,8 @@ fn merge(
     }
 }
 
-fn reasons(expr: &CompiledExpr, failures: Vec<(usize, String)>) -> Reasons {
-    let reason = |error| Reason {
+fn reasons(expr: &CompiledExpr, failures: Vec<(usize, String)>) -> FailureReasons {
+    let reason = |error| QuarantineReason {
         rule: EVAL.to_owned(),
         title: format!("`{}` can be evaluated", expr.sql()),
         error,
@@ -340,7 +344,7 @@ fn condition(values: &ArrayRef) -> Result<BooleanArray, EngineError> {
     values
         .as_boolean_opt()
         .cloned()
-        .ok_or_else(|| EngineError::Engine {
+        .ok_or_else(|| EngineError::Other {
             context: "cannot evaluate a condition".to_owned(),
             message: format!("the result is {}, not a boolean", values.data_type()),
         })
@@ -366,7 +370,7 @@ fn index_after_filter(kept: &BooleanBuffer, row: usize) -> usize {
 }
 
 fn invalid_batch(error: ArrowError) -> EngineError {
-    EngineError::Engine {
+    EngineError::Other {
         context: "cannot assemble the rows of a step".to_owned(),
         message: error.to_string(),
     }

@@ -1,11 +1,11 @@
 //! Compiles a step from the IR. Each expression is compiled for the columns that exist at its position in the step.
 
-use super::{Action, RowStep, Target, ThenCondition};
+use super::{AssignmentTarget, CompiledAction, RowStep, ThenCondition};
 use crate::error::EngineError;
 use arrow::datatypes::{DataType as ArrowType, Field, Schema, SchemaRef};
 use runi_model::ir::{RowAction, RowsNode};
-use runi_model::sql::Bindings;
-use runi_sql::{CompiledExpr, DataFusionEngine, Evaluation};
+use runi_model::sql::SqlBindings;
+use runi_sql::{CompiledExpr, DataFusionEngine, EvaluationContext};
 use std::sync::Arc;
 
 impl RowStep {
@@ -16,9 +16,9 @@ impl RowStep {
     pub fn compile(
         node: &RowsNode,
         input: &SchemaRef,
-        evaluation: impl Into<Evaluation>,
+        evaluation: impl Into<EvaluationContext>,
     ) -> Result<Self, EngineError> {
-        let mut compiler = Compiler {
+        let mut compiler = StepCompiler {
             bindings: &node.bindings,
             evaluation: evaluation.into(),
             schema: Arc::clone(input),
@@ -45,7 +45,7 @@ impl RowStep {
             });
         }
 
-        let Compiler {
+        let StepCompiler {
             schema,
             clauses,
             fallible,
@@ -63,9 +63,9 @@ impl RowStep {
     }
 }
 
-struct Compiler<'a> {
-    bindings: &'a Bindings,
-    evaluation: Evaluation,
+struct StepCompiler<'a> {
+    bindings: &'a SqlBindings,
+    evaluation: EvaluationContext,
     /// The columns at the current position.
     schema: SchemaRef,
     has_guards: bool,
@@ -74,7 +74,7 @@ struct Compiler<'a> {
     fallible: bool,
 }
 
-impl Compiler<'_> {
+impl StepCompiler<'_> {
     fn expr(&self, sql: &str, wanted: Option<&ArrowType>) -> Result<CompiledExpr, EngineError> {
         Ok(DataFusionEngine::shared().compile_as(
             sql,
@@ -91,7 +91,7 @@ impl Compiler<'_> {
         Ok(condition)
     }
 
-    fn action(&mut self, action: &RowAction) -> Result<Action, EngineError> {
+    fn action(&mut self, action: &RowAction) -> Result<CompiledAction, EngineError> {
         match action {
             RowAction::Assign(assignments) => self.assign(assignments),
             RowAction::Rename(names) => {
@@ -138,7 +138,7 @@ impl Compiler<'_> {
     }
 
     /// Computed columns are always nullable in the schema. Contracts check the values instead.
-    fn assign(&mut self, assignments: &[(String, String)]) -> Result<Action, EngineError> {
+    fn assign(&mut self, assignments: &[(String, String)]) -> Result<CompiledAction, EngineError> {
         let mut fields: Vec<Field> = self
             .schema
             .fields()
@@ -162,30 +162,33 @@ impl Compiler<'_> {
                 fields.push(Field::new(column, value.data_type().clone(), true));
             }
             self.fallible |= value.fallible();
-            targets.push((existing.map_or(Target::Append, Target::Replace), value));
+            targets.push((
+                existing.map_or(AssignmentTarget::Append, AssignmentTarget::Replace),
+                value,
+            ));
         }
 
         self.schema = Arc::new(Schema::new(fields));
-        Ok(Action::Assign {
+        Ok(CompiledAction::Assign {
             targets,
             after: Arc::clone(&self.schema),
         })
     }
 
-    fn filter(&mut self, keep: bool, sql: &str) -> Result<Action, EngineError> {
+    fn filter(&mut self, keep: bool, sql: &str) -> Result<CompiledAction, EngineError> {
         let condition = self.condition(sql)?;
         self.clauses.push(format!(
             "{} where {sql}",
             if keep { "keep" } else { "drop" }
         ));
-        Ok(Action::Where {
+        Ok(CompiledAction::Where {
             clause: self.clauses.len() - 1,
             keep,
             condition,
         })
     }
 
-    fn project(&mut self, indices: Vec<usize>) -> Action {
+    fn project(&mut self, indices: Vec<usize>) -> CompiledAction {
         let fields = indices
             .iter()
             .filter_map(|index| self.schema.fields().get(*index))
@@ -194,16 +197,16 @@ impl Compiler<'_> {
         self.columns(indices, fields)
     }
 
-    fn columns(&mut self, indices: Vec<usize>, fields: Vec<Field>) -> Action {
+    fn columns(&mut self, indices: Vec<usize>, fields: Vec<Field>) -> CompiledAction {
         self.schema = Arc::new(Schema::new(fields));
-        Action::Columns {
+        CompiledAction::Columns {
             indices,
             after: Arc::clone(&self.schema),
         }
     }
 
     fn index(&self, name: &str) -> Result<usize, EngineError> {
-        self.schema.index_of(name).map_err(|_| EngineError::Engine {
+        self.schema.index_of(name).map_err(|_| EngineError::Other {
             context: "cannot prepare a step".to_owned(),
             message: format!("unknown column `{name}`"),
         })

@@ -11,7 +11,7 @@ use runi_sql::{CompiledExpr, TooLarge};
 
 /// The values of an expression for the chosen rows.
 #[derive(Debug)]
-pub(super) struct Evaluated {
+pub(super) struct EvaluatedRows {
     /// One value per row of the batch. It is null if the row failed, and undefined if the row was not chosen.
     pub(super) values: ArrayRef,
     /// The rows that failed, in ascending order, with the error messages.
@@ -23,13 +23,13 @@ pub(super) fn evaluate(
     expr: &CompiledExpr,
     batch: &RecordBatch,
     chosen: Option<&BooleanBuffer>,
-) -> Result<Evaluated, EngineError> {
+) -> Result<EvaluatedRows, EngineError> {
     // Try the whole batch first, because it is faster to evaluate too many rows than to copy the chosen ones.
     // But a plugin may fail for the others, and must not see them.
     if chosen.is_none() || !expr.calls_plugin() {
         match expr.evaluate(batch) {
             Ok(values) => {
-                return Ok(Evaluated {
+                return Ok(EvaluatedRows {
                     values,
                     failures: Vec::new(),
                 });
@@ -39,13 +39,13 @@ pub(super) fn evaluate(
         }
     }
 
-    let failed = || EngineError::engine(format!("cannot evaluate `{}`", expr.sql()));
+    let failed = || EngineError::context(format!("cannot evaluate `{}`", expr.sql()));
     let subset = chosen
         .map(|chosen| filter_record_batch(batch, &BooleanArray::new(chosen.clone(), None)))
         .transpose()
         .map_err(failed())?;
 
-    let mut parts = Parts::default();
+    let mut parts = PartialResults::default();
     parts.add(expr, subset.as_ref().unwrap_or(batch), 0)?;
     let evaluated = parts.finish(expr).map_err(failed())?;
     chosen
@@ -55,7 +55,7 @@ pub(super) fn evaluate(
 }
 
 /// Moves the values of the chosen rows back to their positions in the batch.
-fn scatter(subset: &Evaluated, chosen: &BooleanBuffer) -> Result<Evaluated, ArrowError> {
+fn scatter(subset: &EvaluatedRows, chosen: &BooleanBuffer) -> Result<EvaluatedRows, ArrowError> {
     let mut in_subset = 0_u32..;
     let indices: UInt32Array = chosen
         .iter()
@@ -66,7 +66,7 @@ fn scatter(subset: &Evaluated, chosen: &BooleanBuffer) -> Result<Evaluated, Arro
         .failures
         .iter()
         .filter_map(|(row, message)| Some((*rows.get(*row)?, message.clone())));
-    Ok(Evaluated {
+    Ok(EvaluatedRows {
         values: take(&subset.values, &indices, None)?,
         failures: failures.collect(),
     })
@@ -74,14 +74,14 @@ fn scatter(subset: &Evaluated, chosen: &BooleanBuffer) -> Result<Evaluated, Arro
 
 /// The results for parts of a batch, in order.
 #[derive(Default)]
-struct Parts {
+struct PartialResults {
     values: Vec<ArrayRef>,
     failures: Vec<(usize, String)>,
     /// The total size of the values in bytes.
     size: u64,
 }
 
-impl Parts {
+impl PartialResults {
     fn add(
         &mut self,
         expr: &CompiledExpr,
@@ -101,7 +101,7 @@ impl Parts {
             Err(error @ QueryError::Plugin(_)) => return Err(error.into()),
             Err(error) if rows == 1 => {
                 let message = match error {
-                    QueryError::Engine { message, .. } => message,
+                    QueryError::Other { message, .. } => message,
                     other => other.to_string(),
                 };
                 self.failures.push((offset, message));
@@ -116,7 +116,7 @@ impl Parts {
         Ok(())
     }
 
-    fn finish(self, expr: &CompiledExpr) -> Result<Evaluated, ArrowError> {
+    fn finish(self, expr: &CompiledExpr) -> Result<EvaluatedRows, ArrowError> {
         // The size limit of a batch also applies to its parts together.
         if self.size > expr.size_limits().batch {
             return Err(ArrowError::MemoryError(
@@ -129,7 +129,7 @@ impl Parts {
         } else {
             concat(&arrays)?
         };
-        Ok(Evaluated {
+        Ok(EvaluatedRows {
             values,
             failures: self.failures,
         })

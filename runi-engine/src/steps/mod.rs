@@ -14,9 +14,9 @@ mod apply;
 mod compile;
 mod isolate;
 
-use crate::quarantine::Reason;
+use crate::quarantine::QuarantineReason;
 use arrow::datatypes::SchemaRef;
-use runi_io::rows::Rows;
+use runi_io::rows::RowBatch;
 use runi_model::contract::OnFail;
 use runi_sql::CompiledExpr;
 
@@ -25,7 +25,7 @@ use runi_sql::CompiledExpr;
 pub struct RowStep {
     output: SchemaRef,
     when: Vec<CompiledExpr>,
-    actions: Vec<Action>,
+    actions: Vec<CompiledAction>,
     conditions: Vec<ThenCondition>,
     /// The texts of the `drop where` and `keep where` clauses, in order.
     clauses: Vec<String>,
@@ -36,9 +36,9 @@ pub struct RowStep {
 
 /// A change to the chosen rows.
 #[derive(Debug)]
-enum Action {
+enum CompiledAction {
     Assign {
-        targets: Vec<(Target, CompiledExpr)>,
+        targets: Vec<(AssignmentTarget, CompiledExpr)>,
         after: SchemaRef,
     },
     /// Selects the columns at `indices`, and gives them the names in `after`.
@@ -56,7 +56,7 @@ enum Action {
 
 /// The column for an assigned value.
 #[derive(Debug, Clone, Copy)]
-enum Target {
+enum AssignmentTarget {
     Replace(usize),
     Append,
 }
@@ -72,7 +72,7 @@ struct ThenCondition {
 #[derive(Debug)]
 pub struct StepOutput {
     /// The rows that passed.
-    pub rows: Rows,
+    pub rows: RowBatch,
     /// The number of rows that each clause filtered, with the index of the clause in [`RowStep::clauses`]. Clauses that filtered no rows
     /// are omitted.
     pub filtered: Vec<(usize, u64)>,
@@ -87,9 +87,9 @@ pub struct StepOutput {
 pub struct FailedRows {
     /// If an action could not be evaluated, these are the values before the step. If a condition was violated, these are the values after the
     /// actions.
-    pub rows: Rows,
+    pub rows: RowBatch,
     /// All reasons for each row.
-    pub reasons: Vec<Vec<Reason>>,
+    pub reasons: Vec<Vec<QuarantineReason>>,
     /// The policy for these rows. It is never `warn`.
     pub policy: OnFail,
 }

@@ -8,12 +8,13 @@ use runi_engine::run::{RunOptions, run};
 use runi_formats::{FormatWriter, open_files};
 use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee};
-use runi_io::rows::Rows;
+use runi_io::rows::RowBatch;
 use runi_io::sink::{
-    Batch, Ending, Published, Sink, SinkSpec, Staged, StagedOutput, TransactionalSink,
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, SinkSpec, SinkWriter,
+    StagedOutput, TransactionalSink,
 };
 use runi_io::source::{
-    Blob, DataFile, Decoded, InputFile, OpenSource, Piece, ReadAt, ReadOptions, Source,
+    Blob, DataFile, DecodedBatch, InputFile, OpenSource, ReadAt, ReadOptions, Source, SourcePiece,
     SourceReader, SourceSpec, contract_schema,
 };
 use runi_model::ir::{NodeKind, Pipeline};
@@ -104,7 +105,7 @@ struct Rename {
 impl TransactionalSink for Memory {
     type Prepared = Rename;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<Rename>>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<Rename>>, StorageError> {
         let address = &spec.location.path;
         let file = tempfile::tempfile().map_err(StorageError::io("create", address))?;
         let upload = file
@@ -117,7 +118,7 @@ impl TransactionalSink for Memory {
         }))
     }
 
-    fn commit(&self, prepared: Vec<Rename>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<Rename>) -> Vec<Result<CommitOutcome, StorageError>> {
         let commit = |Rename { staged, address }| {
             if self.is_broken {
                 return Err(StorageError::io("write", address)(
@@ -128,7 +129,7 @@ impl TransactionalSink for Memory {
             if let Some(bytes) = objects.remove(&staged) {
                 objects.insert(address, bytes);
             }
-            Ok(Ending::Published)
+            Ok(CommitOutcome::Published)
         };
         prepared.into_iter().map(commit).collect()
     }
@@ -143,13 +144,13 @@ struct OpenObject {
     upload: File,
 }
 
-impl Sink<Rename> for OpenObject {
+impl SinkWriter<Rename> for OpenObject {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         self.writer.write(batch)
     }
 
     /// Stores the rows under a name that no reader looks for.
-    fn finish(mut self: Box<Self>) -> Result<Staged<Rename>, StorageError> {
+    fn finish(mut self: Box<Self>) -> Result<BoxedStagedOutput<Rename>, StorageError> {
         let published = self.writer.finish()?;
         let address = published.path.to_string_lossy().into_owned();
         if self.store.is_full {
@@ -180,17 +181,17 @@ impl Sink<Rename> for OpenObject {
 #[derive(Debug)]
 struct StagedObject {
     store: Memory,
-    published: Published,
+    published: CommittedOutput,
     staged: String,
     is_needed: bool,
 }
 
 impl StagedOutput<Rename> for StagedObject {
-    fn published(&self) -> Published {
+    fn published(&self) -> CommittedOutput {
         self.published.clone()
     }
 
-    fn prepare(&mut self, _: &Batch) -> Result<Rename, StorageError> {
+    fn prepare(&mut self, _: &BatchIdentity) -> Result<Rename, StorageError> {
         Ok(Rename {
             staged: self.staged.clone(),
             address: self.published.path.display().to_string(),
@@ -239,7 +240,7 @@ struct TableReader {
 }
 
 impl SourceReader for TableReader {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         let seq = self.next.fetch_add(1, Relaxed);
         Ok(if seq < 3 {
             Some(Box::new(TableRow {
@@ -271,12 +272,12 @@ struct TableRow {
     is_read: bool,
 }
 
-impl Piece for TableRow {
+impl SourcePiece for TableRow {
     fn seq(&self) -> u64 {
         self.seq
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
+    fn next_batch(&mut self) -> Result<Option<DecodedBatch>, StorageError> {
         if std::mem::replace(&mut self.is_read, true) {
             return Ok(None);
         }
@@ -286,9 +287,9 @@ impl Piece for TableRow {
         );
         let batch =
             RecordBatch::try_new(Arc::clone(&self.schema), vec![Arc::new(id), Arc::new(name)])
-                .map_err(StorageError::engine("cannot read a row"))?;
-        Ok(Some(Decoded {
-            rows: Rows {
+                .map_err(StorageError::context("cannot read a row"))?;
+        Ok(Some(DecodedBatch {
+            rows: RowBatch {
                 batch,
                 origin: None,
             },

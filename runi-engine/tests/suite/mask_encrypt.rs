@@ -4,7 +4,7 @@ use crate::mask_known::column;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringViewArray};
 use proptest::prelude::*;
 use runi_engine::EngineError;
-use runi_engine::mask::{EncryptionKey, MaskKeys, MaskPlan, Unreadable, decrypt};
+use runi_engine::mask::{DecryptError, EncryptionKey, MaskKeys, MaskPlan, decrypt};
 use runi_io::StorageError;
 use runi_model::contract::Mask;
 use runi_model::types::DataType;
@@ -62,19 +62,19 @@ fn values_of_python_are_decrypted() {
     let other = [EncryptionKey::new(b"another key of 16 or more bytes")];
     assert_eq!(
         decrypt(&other, "Customer", "email", value),
-        Err(Unreadable::UnknownKey("b5065d9c".to_owned()))
+        Err(DecryptError::UnknownKey("b5065d9c".to_owned()))
     );
     assert_eq!(
         decrypt(&keys, "Customer", "phone", value),
-        Err(Unreadable::Changed)
+        Err(DecryptError::Changed)
     );
     assert_eq!(
         decrypt(&keys, "Supplier", "email", value),
-        Err(Unreadable::Changed)
+        Err(DecryptError::Changed)
     );
     assert_eq!(
         decrypt(&keys, "Customer", "email", "ada@example.com"),
-        Err(Unreadable::NotEncrypted)
+        Err(DecryptError::NotEncrypted)
     );
 }
 

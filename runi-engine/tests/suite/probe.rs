@@ -6,11 +6,11 @@ use parquet::arrow::ArrowWriter;
 use parquet::file::properties::WriterProperties;
 use runi_connectors::file_connectors;
 use runi_engine::SourceProbe;
-use runi_lang::lower::{Items, read_model};
+use runi_lang::lower::{FileItems, read_model};
 use runi_lang::syntax::FileKind;
 use runi_model::contract::Contract;
-use runi_model::ir::{Csv, Format, Location};
-use runi_model::probe::{Answer, DataProbe, Method, Probe, Question, RuleName};
+use runi_model::ir::{CsvDialect, DataLocation, StorageFormat};
+use runi_model::probe::{DataProbe, ProbeMethod, ProbeQuery, ProbeResult, ProbeTarget, RuleName};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,14 +18,14 @@ fn contract(fields: &str) -> Contract {
     let text = format!("Contract: T\n{fields}\n");
     let model = read_model("t.contract", FileKind::Contract, &text);
     assert_eq!(model.diagnostics, [], "{text}");
-    let Items::Contracts(file) = model.items else {
+    let FileItems::Contracts(file) = model.items else {
         panic!("not a contract")
     };
     file.contracts.into_iter().next().unwrap()
 }
 
 /// 1,000 rows in four row groups. `id` is 1 to 1000, `amount` is the same but every tenth value is null, and `email` has no nulls.
-fn parquet(dir: &Path, big: bool) -> Location {
+fn parquet(dir: &Path, big: bool) -> DataLocation {
     let ids: Vec<i64> = (1..=1_000).collect();
     let amounts: Vec<Option<i64>> = ids.iter().map(|id| (id % 10 != 0).then_some(*id)).collect();
     let mut sizes = ids.clone();
@@ -59,24 +59,29 @@ fn parquet(dir: &Path, big: bool) -> Location {
     let mut writer = ArrowWriter::try_new(file, schema, Some(properties)).unwrap();
     writer.write(&batch).unwrap();
     writer.close().unwrap();
-    Location::new("t.parquet", Format::parquet())
+    DataLocation::new("t.parquet", StorageFormat::parquet())
 }
 
-fn csv(dir: &Path, text: &str) -> Location {
+fn csv(dir: &Path, text: &str) -> DataLocation {
     std::fs::write(dir.join("t.csv"), text).unwrap();
     let nulls = vec![String::new()];
-    Location::new(
+    DataLocation::new(
         "t.csv",
-        Format::Csv(Csv {
+        StorageFormat::Csv(CsvDialect {
             nulls,
-            ..Csv::default()
+            ..CsvDialect::default()
         }),
     )
 }
 
-fn one(dir: &Path, location: &Location, contract: &Contract, question: Question) -> Answer {
+fn one(
+    dir: &Path,
+    location: &DataLocation,
+    contract: &Contract,
+    question: ProbeQuery,
+) -> ProbeResult {
     let sensitive = ["email".to_owned()];
-    let probe = Probe {
+    let probe = ProbeTarget {
         name: "t",
         location,
         contract,
@@ -92,8 +97,8 @@ fn one(dir: &Path, location: &Location, contract: &Contract, question: Question)
         .expect("an answer")
 }
 
-fn range(field: &str) -> Question {
-    Question::Broken {
+fn range(field: &str) -> ProbeQuery {
+    ProbeQuery::Broken {
         rules: vec![RuleName {
             field: field.to_owned(),
             rule: "range".to_owned(),
@@ -111,7 +116,7 @@ fn footers_count_nulls_without_reading_a_row() {
             dir.path(),
             &location,
             &required,
-            Question::Nulls {
+            ProbeQuery::Nulls {
                 column: column.to_owned(),
             },
         )
@@ -119,12 +124,12 @@ fn footers_count_nulls_without_reading_a_row() {
     let answer = nulls("amount");
     assert_eq!(
         (answer.rows, answer.violating, answer.method),
-        (1_000, 100, Method::Statistics)
+        (1_000, 100, ProbeMethod::Statistics)
     );
     let missing = nulls("gone");
     assert_eq!(
         (missing.rows, missing.violating, missing.method),
-        (1_000, 1_000, Method::Statistics)
+        (1_000, 1_000, ProbeMethod::Statistics)
     );
 }
 
@@ -132,19 +137,22 @@ fn footers_count_nulls_without_reading_a_row() {
 fn footers_are_enough_if_all_values_fit() {
     let dir = tempfile::tempdir().unwrap();
     let narrow = contract("  id int64\n  size int16");
-    let question = || Question::NotConvertible {
+    let question = || ProbeQuery::NotConvertible {
         column: "size".to_owned(),
         ty: runi_model::types::DataType::Int16,
     };
     let location = parquet(dir.path(), false);
     let answer = one(dir.path(), &location, &narrow, question());
-    assert_eq!((answer.violating, answer.method), (0, Method::Statistics));
+    assert_eq!(
+        (answer.violating, answer.method),
+        (0, ProbeMethod::Statistics)
+    );
 
     let location = parquet(dir.path(), true);
     let answer = one(dir.path(), &location, &narrow, question());
     assert_eq!(
         (answer.rows, answer.violating, answer.method),
-        (1_000, 1, Method::Scan)
+        (1_000, 1, ProbeMethod::Scan)
     );
     assert_eq!(answer.samples[0].position, "t.parquet:500");
 }
@@ -157,9 +165,9 @@ fn rows_are_only_read_if_the_extremes_are_out_of_range() {
     let tight = contract("  amount int64 @range(min=1, max=900)");
     let exclusive = contract("  amount int64 @range(min=1, exclusive=true)");
     let wide = one(dir.path(), &location, &wide, range("amount"));
-    assert_eq!((wide.violating, wide.method), (0, Method::Statistics));
+    assert_eq!((wide.violating, wide.method), (0, ProbeMethod::Statistics));
     let tight = one(dir.path(), &location, &tight, range("amount"));
-    assert_eq!((tight.violating, tight.method), (90, Method::Scan));
+    assert_eq!((tight.violating, tight.method), (90, ProbeMethod::Scan));
     assert_eq!(tight.samples.len(), 3);
     assert_eq!(tight.samples[0].value, "`amount` is `901`");
     assert_eq!(
@@ -177,16 +185,16 @@ fn text_is_scanned_and_malformed_rows_are_counted() {
         dir.path(),
         &location,
         &strict,
-        Question::Nulls {
+        ProbeQuery::Nulls {
             column: "code".to_owned(),
         },
     );
     assert_eq!(
         (nulls.rows, nulls.violating, nulls.method),
-        (4, 2, Method::Scan)
+        (4, 2, ProbeMethod::Scan)
     );
     assert_eq!(nulls.samples[0].position, "t.csv:2");
-    let matches = Question::Broken {
+    let matches = ProbeQuery::Broken {
         rules: vec![RuleName {
             field: "code".to_owned(),
             rule: "matches".to_owned(),
@@ -205,12 +213,12 @@ fn duplicates_and_titled_rules_are_counted() {
         dir.path(),
         &location,
         &keyed,
-        Question::Duplicates {
+        ProbeQuery::Duplicates {
             columns: vec!["id".to_owned()],
         },
     );
     assert_eq!((answer.rows, answer.violating), (3, 2));
-    let rule = Question::Broken {
+    let rule = ProbeQuery::Broken {
         rules: vec![RuleName {
             field: String::new(),
             rule: "a below b".to_owned(),
@@ -224,7 +232,7 @@ fn a_sensitive_value_is_never_shown() {
     let dir = tempfile::tempdir().unwrap();
     let location = parquet(dir.path(), false);
     let strict = contract("  email string @pii(email) @length(max=5)");
-    let length = Question::Broken {
+    let length = ProbeQuery::Broken {
         rules: vec![RuleName {
             field: "email".to_owned(),
             rule: "length".to_owned(),
@@ -247,7 +255,7 @@ fn a_missing_rule_has_no_answer() {
     let dir = tempfile::tempdir().unwrap();
     let location = csv(dir.path(), "id\n1\n");
     let loose = contract("  id int32");
-    let probe = Probe {
+    let probe = ProbeTarget {
         name: "t",
         location: &location,
         contract: &loose,
@@ -268,7 +276,7 @@ fn the_live_schema_is_compared_without_failing() {
     let dir = tempfile::tempdir().unwrap();
     let location = parquet(dir.path(), false);
     let other = contract("  id int32\n  gone string @required\n  email string\n  size int64");
-    let probe = |location| Probe {
+    let probe = |location| ProbeTarget {
         name: "t",
         location,
         contract: &other,
@@ -296,7 +304,7 @@ fn the_live_schema_is_compared_without_failing() {
             .any(|(text, allowed)| text.starts_with("field `id` is int64") && !allowed),
         "{said:?}"
     );
-    let missing = Location::new("none.parquet", Format::parquet());
+    let missing = DataLocation::new("none.parquet", StorageFormat::parquet());
     assert!(
         SourceProbe(file_connectors())
             .differences(&probe(&missing))
@@ -313,7 +321,7 @@ fn a_key_counts_rows_with_nulls() {
             "  id int32\n  qty int32\n  note string\n\n  @key(id, qty{extra})"
         ))
     };
-    let question = || Question::Key {
+    let question = || ProbeQuery::Key {
         columns: vec!["id".to_owned(), "qty".to_owned()],
     };
     let all = one(dir.path(), &location, &key(""), question());
@@ -336,7 +344,7 @@ fn a_key_counts_rows_with_nulls() {
         contract("  id int32 @range(max=1)\n  qty int32\n  note string"),
         contract("  id int32 @range(max=1, on_fail=fail)\n  qty int32\n  note string"),
     );
-    let probe = Probe {
+    let probe = ProbeTarget {
         name: "t",
         location: &location,
         contract: &new,
@@ -357,7 +365,7 @@ fn a_key_counts_rows_with_nulls() {
     // The footers are enough for this.
     let dir = tempfile::tempdir().unwrap();
     let location = parquet(dir.path(), false);
-    let question = Question::Nulls {
+    let question = ProbeQuery::Nulls {
         column: "amount".to_owned(),
     };
     let answer = one(
@@ -368,19 +376,19 @@ fn a_key_counts_rows_with_nulls() {
     );
     assert_eq!(
         (answer.violating, answer.failing, answer.method),
-        (100, 100, Method::Statistics)
+        (100, 100, ProbeMethod::Statistics)
     );
 }
 
 /// Compares two contracts. Returns the newly rejected rows, the already rejected rows and the method.
 fn news(
     dir: &Path,
-    location: &Location,
+    location: &DataLocation,
     [before, after]: [&str; 2],
-    question: Question,
-) -> (u64, u64, Method) {
+    question: ProbeQuery,
+) -> (u64, u64, ProbeMethod) {
     let (before, after) = (contract(before), contract(after));
-    let probe = Probe {
+    let probe = ProbeTarget {
         name: "t",
         location,
         contract: &after,
@@ -399,7 +407,7 @@ fn news(
 }
 
 /// The table of [`parquet`] as a Delta table.
-fn delta(dir: &Path) -> Location {
+fn delta(dir: &Path) -> DataLocation {
     std::fs::create_dir_all(dir.join("table/_delta_log")).unwrap();
     parquet(dir, true);
     std::fs::rename(dir.join("t.parquet"), dir.join("table/part-0.parquet")).unwrap();
@@ -422,7 +430,7 @@ fn delta(dir: &Path) -> Location {
     ];
     let log: String = actions.iter().map(|action| format!("{action}\n")).collect();
     std::fs::write(dir.join("table/_delta_log/00000000000000000000.json"), log).unwrap();
-    Location::new("table", Format::Delta)
+    DataLocation::new("table", StorageFormat::Delta)
 }
 
 #[test]
@@ -436,13 +444,13 @@ fn rows_that_violate_the_old_rule_are_counted_separately() {
     let on_parquet = parquet(dir.path(), true);
     assert_eq!(
         news(dir.path(), &on_parquet, ranges, range("amount")),
-        (45, 45, Method::Scan)
+        (45, 45, ProbeMethod::Scan)
     );
     let dir = tempfile::tempdir().unwrap();
     let on_delta = delta(dir.path());
     assert_eq!(
         news(dir.path(), &on_delta, ranges, range("amount")),
-        (45, 45, Method::Scan)
+        (45, 45, ProbeMethod::Scan)
     );
     let dir = tempfile::tempdir().unwrap();
     let rows: String = (1..=1_000)
@@ -463,7 +471,7 @@ fn rows_that_violate_the_old_rule_are_counted_separately() {
             [&ranges[0], &ranges[1]],
             range("amount")
         ),
-        (45, 45, Method::Scan)
+        (45, 45, ProbeMethod::Scan)
     );
 }
 
@@ -480,13 +488,13 @@ fn rows_that_violate_another_old_rule_are_counted_separately() {
     let (old, new) = (fields(""), fields(" @range(max=100)"));
     assert_eq!(
         news(dir.path(), &location, [&old, &new], range("size")),
-        (1, 2, Method::Scan)
+        (1, 2, ProbeMethod::Scan)
     );
     // An old rule that only warns does not reject rows.
     let warned = old.replace("[A-Z]\"", "[A-Z]\", on_fail=warn");
     assert_eq!(
         news(dir.path(), &location, [&warned, &new], range("size")),
-        (2, 1, Method::Scan)
+        (2, 1, ProbeMethod::Scan)
     );
     // From a warning to the quarantine, all rows are new. From a warning to a warning, only rows without an old warning are new.
     let (soft, hard) = (
@@ -495,19 +503,19 @@ fn rows_that_violate_another_old_rule_are_counted_separately() {
     );
     assert_eq!(
         news(dir.path(), &location, [&soft, &hard], range("size")),
-        (1, 2, Method::Scan)
+        (1, 2, ProbeMethod::Scan)
     );
     let softer = fields(" @range(max=1, on_fail=warn)");
     assert_eq!(
         news(dir.path(), &location, [&soft, &softer], range("size")),
-        (1, 3, Method::Scan)
+        (1, 3, ProbeMethod::Scan)
     );
     // The old contract already rejects rows with the same key.
     let keyed = csv(dir.path(), "id,code,size\n1,A,500\n1,B,500\n2,C,500\n");
     let (old, new) = (format!("{old}\n  @key(id)"), format!("{new}\n  @key(id)"));
     assert_eq!(
         news(dir.path(), &keyed, [&old, &new], range("size")),
-        (1, 2, Method::Scan)
+        (1, 2, ProbeMethod::Scan)
     );
 }
 
@@ -515,7 +523,7 @@ fn rows_that_violate_another_old_rule_are_counted_separately() {
 fn footers_are_enough_if_the_old_contract_rejects_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let location = parquet(dir.path(), false);
-    let nulls = || Question::Nulls {
+    let nulls = || ProbeQuery::Nulls {
         column: "amount".to_owned(),
     };
     // The footers prove that the old contract rejects nothing: the range and the types match.
@@ -525,18 +533,18 @@ fn footers_are_enough_if_the_old_contract_rejects_nothing() {
     ];
     assert_eq!(
         news(dir.path(), &location, plain, nulls()),
-        (100, 0, Method::Statistics)
+        (100, 0, ProbeMethod::Statistics)
     );
     // The old range rejects rows, so a scan is necessary: the IDs 1 to 100 have ten of the nulls.
     let ranged = plain.map(|fields| fields.replace("min=1", "min=101"));
     assert_eq!(
         news(dir.path(), &location, [&ranged[0], &ranged[1]], nulls()),
-        (90, 10, Method::Scan)
+        (90, 10, ProbeMethod::Scan)
     );
     // Footers do not help with patterns.
     let text = plain.map(|fields| format!("{fields}\n  email string @matches(\"user[1-4].*\")"));
     let (violating, already, method) = news(dir.path(), &location, [&text[0], &text[1]], nulls());
-    assert_eq!((violating + already, method), (100, Method::Scan));
+    assert_eq!((violating + already, method), (100, ProbeMethod::Scan));
     assert!(already > 0 && violating > 0);
     // No row violates the new rule, so the footers are enough.
     let bounded = text[1].replace(
@@ -545,11 +553,11 @@ fn footers_are_enough_if_the_old_contract_rejects_nothing() {
     );
     assert_eq!(
         news(dir.path(), &location, [&text[1], &bounded], range("id")),
-        (0, 0, Method::Statistics)
+        (0, 0, ProbeMethod::Statistics)
     );
     let table = delta(dir.path());
     assert_eq!(
         news(dir.path(), &table, plain, nulls()),
-        (100, 0, Method::Statistics)
+        (100, 0, ProbeMethod::Statistics)
     );
 }

@@ -1,11 +1,11 @@
 //! Tests the content of the quarantine, and that it does not contain sensitive values.
 
 use crate::rules_support;
-use runi_engine::quarantine::{QuarantineBuilder, Reason, schema};
+use runi_engine::quarantine::{QuarantineBuilder, QuarantineReason, schema};
 use runi_engine::rules::ContractRules;
 use runi_io::canonical::flatten;
 use runi_io::redaction::SourcePrivacy;
-use runi_io::rows::{Chunk, Malformed, Origins, RawCell, RawRecords, Rows};
+use runi_io::rows::{MalformedRecord, RawCell, RawRecords, RowBatch, RowOrigins, SourceChunk};
 
 use arrow::array::{
     Array, ArrayRef, AsArray, Int64Array, RecordBatch, StringViewArray, UInt32Array,
@@ -14,7 +14,7 @@ use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::Int64Type;
 use proptest::prelude::*;
 use rules_support::{contract, field, no_predicates};
-use runi_model::contract::{Renamed, ValueRange};
+use runi_model::contract::{RenamedField, ValueRange};
 use runi_model::ir::ContractBinding;
 use runi_model::types::DataType;
 use rustc_hash::FxHashSet;
@@ -56,7 +56,7 @@ fn rows(
     batch: RecordBatch,
     records: Vec<Vec<(&'static str, Option<String>)>>,
     index: Option<Vec<u32>>,
-) -> Rows {
+) -> RowBatch {
     rows_of(
         batch,
         Records {
@@ -67,15 +67,15 @@ fn rows(
     )
 }
 
-fn rows_of(batch: RecordBatch, records: Records, index: Option<Vec<u32>>) -> Rows {
-    let chunk = Chunk {
+fn rows_of(batch: RecordBatch, records: Records, index: Option<Vec<u32>>) -> RowBatch {
+    let chunk = SourceChunk {
         source: "trades".into(),
         file: "data/t.csv".into(),
         raw: Box::new(records),
     };
-    Rows {
+    RowBatch {
         batch,
-        origin: Some(Origins {
+        origin: Some(RowOrigins {
             chunk: Arc::new(chunk),
             index: index.map(UInt32Array::from),
         }),
@@ -115,8 +115,8 @@ fn sources(bound: Option<&ContractBinding>, sensitive: &[&str]) -> Arc<SourcePri
     Arc::new(privacy)
 }
 
-fn reason(error: &str) -> Reason {
-    Reason {
+fn reason(error: &str) -> QuarantineReason {
+    QuarantineReason {
         rule: "rule:x".into(),
         title: "x".into(),
         error: error.into(),
@@ -176,7 +176,7 @@ fn a_row_has_its_position_its_reasons_and_its_original_text() {
     let reasons = |row: usize| {
         verdicts
             .broken(row)
-            .map(|bit| Reason {
+            .map(|bit| QuarantineReason {
                 rule: rules.rules()[bit].name(),
                 title: rules.rules()[bit].title.clone(),
                 error: rules.explain(bit, &rows.batch, row, &FxHashSet::default()),
@@ -246,7 +246,7 @@ fn after_a_select_the_current_row_is_kept() {
             Arc::new(StringViewArray::from(vec![Some("a@b.co"), None])) as ArrayRef,
         ),
     ]);
-    let rows = Rows {
+    let rows = RowBatch {
         batch,
         origin: None,
     };
@@ -293,7 +293,7 @@ fn a_later_stage_does_not_reveal_sensitive_columns_of_the_source() {
         field("email", DataType::String),
         field("side", DataType::String),
     ]);
-    bound.renamed.push(Renamed {
+    bound.renamed.push(RenamedField {
         from: "mail".into(),
         to: "email".into(),
         until: None,
@@ -407,7 +407,7 @@ fn a_name_that_may_be_a_value_is_hidden() {
 
 #[test]
 fn a_malformed_record_is_kept_unless_it_may_be_sensitive() {
-    let malformed = Malformed {
+    let malformed = MalformedRecord {
         file: "f".into(),
         number: 7,
         line: Some(9),
@@ -450,7 +450,7 @@ fn a_malformed_record_is_kept_unless_it_may_be_sensitive() {
 #[test]
 fn lists_are_json_in_flat_formats() {
     let mut builder = QuarantineBuilder::new("r", "s");
-    let rows = Rows {
+    let rows = RowBatch {
         batch: batch(vec![("n", Arc::new(Int64Array::from(vec![1])) as ArrayRef)]),
         origin: None,
     };
@@ -495,7 +495,7 @@ fn an_invalid_value_is_shown_unless_it_is_sensitive() {
         Arc::new(Int64Array::from(vec![None])) as ArrayRef,
     )]);
     let reasons = |rule: &str| {
-        vec![Reason {
+        vec![QuarantineReason {
             rule: rule.into(),
             title: "t".into(),
             error: "it cannot be read".into(),
@@ -543,8 +543,8 @@ proptest! {
         let verdicts = rules.evaluate(&batch, &[]).unwrap();
         let sensitive = FxHashSet::from_iter(["email".to_owned()]);
         let records = vec![vec![("email", Some(secret.clone())), ("n", Some(other))]];
-        let rows = if earlier { rows(batch, records, None) } else { Rows { batch, origin: None } };
-        let reasons: Vec<Reason> = verdicts.broken(0).map(|bit| Reason {
+        let rows = if earlier { rows(batch, records, None) } else { RowBatch { batch, origin: None } };
+        let reasons: Vec<QuarantineReason> = verdicts.broken(0).map(|bit| QuarantineReason {
             rule: rules.rules()[bit].name(),
             title: rules.rules()[bit].title.clone(),
             error: rules.explain(bit, &rows.batch, 0, &sensitive),
@@ -553,7 +553,7 @@ proptest! {
         prop_assert!(reasons.iter().all(|reason| !reason.error.contains(&secret)));
         let mut builder = QuarantineBuilder::new("r", "s").with_sources(sources(Some(&bound), &["email"]));
         builder.push_rows("trades", Some(&bound), &rows, &BooleanBuffer::new_set(1), &|_| reasons.clone(), &sensitive).unwrap();
-        let malformed = Malformed { file: "f".into(), number: 1, line: Some(1), raw: secret.clone(), error: "is not closed".into() };
+        let malformed = MalformedRecord { file: "f".into(), number: 1, line: Some(1), raw: secret.clone(), error: "is not closed".into() };
         builder.push_malformed("trades", Some(&bound), &malformed, false);
         let out = builder.finish().unwrap();
         let everything = format!("{out:?}");
@@ -569,7 +569,7 @@ fn errors_do_not_depend_on_sensitive_values() {
         "name",
         Arc::new(StringViewArray::from(names.to_vec())) as ArrayRef,
     )];
-    let rows = Rows {
+    let rows = RowBatch {
         batch: batch(columns.to_vec()),
         origin: None,
     };

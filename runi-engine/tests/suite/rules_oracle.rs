@@ -1,7 +1,7 @@
 //! Compares every rule with a simple implementation that checks row by row and shares no code with it.
 
 use crate::rules_support;
-use runi_engine::rules::{ContractRules, Verdicts};
+use runi_engine::rules::{ContractRules, RuleVerdicts};
 use runi_io::rows::CellFailures;
 use runi_sql::{DataFusionEngine, RunClock};
 
@@ -14,8 +14,8 @@ use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{Int32Type, Schema};
 use proptest::prelude::*;
 use rules_support::{contract, field, no_predicates};
-use runi_model::contract::{Contract, Field, OnFail, Rule, ValueRange};
-use runi_model::sql::Bindings;
+use runi_model::contract::{Contract, ContractRule, Field, OnFail, ValueRange};
+use runi_model::sql::SqlBindings;
 use runi_model::types::{DataType, TimeUnit};
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ fn compile(contract: &Contract, batch: &RecordBatch) -> ContractRules {
     ContractRules::compile(contract, &batch.schema(), &mut no_predicates).unwrap()
 }
 
-fn rows_of(rules: &ContractRules, verdicts: &Verdicts, name: &str) -> Vec<bool> {
+fn rows_of(rules: &ContractRules, verdicts: &RuleVerdicts, name: &str) -> Vec<bool> {
     let bit = rules
         .rules()
         .iter()
@@ -209,11 +209,11 @@ proptest! {
     fn null_passes_a_rule_and_an_evaluation_error_violates_it(values in prop::collection::vec(prop::option::of(-3_i64..15), 0..80)) {
         let batch = batch(vec![("n", Arc::new(Int64Array::from(values.clone())))]);
         let mut contract = contract(vec![field("n", DataType::Int64)]);
-        contract.rules.push(Rule { title: "positive".into(), sql: "n > 0".into(), on_fail: Some(OnFail::Fail) });
+        contract.rules.push(ContractRule { title: "positive".into(), sql: "n > 0".into(), on_fail: Some(OnFail::Fail) });
         let mut seen = Vec::new();
         let rules = ContractRules::compile(&contract, &batch.schema(), &mut |sql| {
             seen.push(sql.to_owned());
-            Ok(DataFusionEngine::shared().compile(POSITIVE, &batch.schema(), &Bindings::new(), RunClock::now())?)
+            Ok(DataFusionEngine::shared().compile(POSITIVE, &batch.schema(), &SqlBindings::new(), RunClock::now())?)
         }).unwrap();
         prop_assert_eq!(seen, ["n > 0"]);
         prop_assert_eq!(rules.rules()[1].on_fail, OnFail::Fail);

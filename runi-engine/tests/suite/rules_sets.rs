@@ -7,17 +7,17 @@ use arrow::array::{
 use arrow::datatypes::{DataType, Int32Type};
 use chrono::{DateTime, Utc};
 use proptest::prelude::*;
-use runi_engine::rules::Verdicts;
-use runi_engine::rules::freshness::Newest;
-use runi_engine::rules::keys::{KeyCollector, Position};
+use runi_engine::rules::RuleVerdicts;
+use runi_engine::rules::freshness::NewestTimestamp;
+use runi_engine::rules::keys::{BatchPosition, KeyCollector};
 use runi_engine::rules::references::ReferenceSet;
-use runi_model::contract::{Duplicates as Policy, Key};
+use runi_model::contract::{DuplicatePolicy as Policy, UniqueKey};
 use runi_model::scalar::Duration;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-fn key(columns: &[&str], duplicates: Policy) -> Key {
-    Key {
+fn key(columns: &[&str], duplicates: Policy) -> UniqueKey {
+    UniqueKey {
         columns: columns.iter().map(|column| (*column).to_owned()).collect(),
         primary: false,
         duplicates,
@@ -74,13 +74,13 @@ proptest! {
         policy in prop::sample::select(Policy::ALL.to_vec()), order in prop::sample::select(vec![None, Some("a"), Some("b")]), budget in prop::sample::select(vec![0_usize, 24 * 256 * 2, 96 << 20]),
     ) {
         let dir = tempfile::tempdir().unwrap();
-        let key = Key { order: order.map(str::to_owned), ..key(&columns, policy) };
+        let key = UniqueKey { order: order.map(str::to_owned), ..key(&columns, policy) };
         let batches: Vec<RecordBatch> = chunks.iter().map(|rows| batch(rows)).collect();
         let schema = batches[0].schema();
         let collector = KeyCollector::with_budget(&key, &schema, dir.path(), budget).unwrap();
         // Chunks can arrive in any order. Here, the last ones come first.
         for (seq, batch) in batches.iter().enumerate().rev() {
-            collector.add(batch, None, Position::new(seq as u64, 0)).unwrap();
+            collector.add(batch, None, BatchPosition::new(seq as u64, 0)).unwrap();
         }
         let duplicates = collector.finish().unwrap();
 
@@ -106,8 +106,8 @@ proptest! {
         let bad: HashSet<(usize, usize)> = repeated.flat_map(|rows| rows.iter().copied().filter(|row| Some(*row) != kept(rows))).collect();
         prop_assert_eq!(duplicates.len(), seen.values().filter(|rows| rows.len() > 1).count());
         for (seq, batch) in batches.iter().enumerate() {
-            let mut verdicts = Verdicts::new(3, batch.num_rows());
-            duplicates.mark(batch, Position::new(seq as u64, 0), &mut verdicts, 2).unwrap();
+            let mut verdicts = RuleVerdicts::new(3, batch.num_rows());
+            duplicates.mark(batch, BatchPosition::new(seq as u64, 0), &mut verdicts, 2).unwrap();
             for row in 0..batch.num_rows() {
                 prop_assert_eq!(verdicts.is_set(row, 2), bad.contains(&(seq, row)));
             }
@@ -121,11 +121,11 @@ proptest! {
         let cut = cut.min(values.len());
         let (head, tail) = (whole.slice(0, cut), whole.slice(cut, values.len() - cut));
         let collector = KeyCollector::new(&key(&["a"], Policy::KeepFirst), &whole.schema(), dir.path()).unwrap();
-        collector.add(&tail, None, Position::new(0, cut)).unwrap();
-        collector.add(&head, None, Position::new(0, 0)).unwrap();
+        collector.add(&tail, None, BatchPosition::new(0, cut)).unwrap();
+        collector.add(&head, None, BatchPosition::new(0, 0)).unwrap();
         let duplicates = collector.finish().unwrap();
-        let mut verdicts = Verdicts::new(1, values.len());
-        duplicates.mark(&whole, Position::new(0, 0), &mut verdicts, 0).unwrap();
+        let mut verdicts = RuleVerdicts::new(1, values.len());
+        duplicates.mark(&whole, BatchPosition::new(0, 0), &mut verdicts, 0).unwrap();
         let mut seen = HashSet::new();
         for (row, value) in values.iter().enumerate() {
             prop_assert_eq!(verdicts.is_set(row, 0), value.is_some_and(|value| !seen.insert(value)));
@@ -146,7 +146,7 @@ proptest! {
             false => Arc::new(used.iter().map(Option::as_deref).collect::<StringViewArray>()),
         };
         let batch = RecordBatch::try_from_iter_with_nullable([("r", column, true)]).unwrap();
-        let mut verdicts = Verdicts::new(1, used.len());
+        let mut verdicts = RuleVerdicts::new(1, used.len());
         set.mark(&batch, 0, &mut verdicts, 0).unwrap();
         for (row, value) in used.iter().enumerate() {
             prop_assert_eq!(verdicts.is_set(row, 0), value.as_deref().is_some_and(|value| !oracle.contains(value)));
@@ -162,7 +162,7 @@ fn a_value_that_does_not_fit_the_referenced_type_is_missing() {
     let wide = Int64Array::from(vec![Some(1), Some(2), Some(1 << 40), None]);
     let batch = RecordBatch::try_from_iter_with_nullable([("r", Arc::new(wide) as ArrayRef, true)])
         .unwrap();
-    let mut verdicts = Verdicts::new(1, 4);
+    let mut verdicts = RuleVerdicts::new(1, 4);
     set.mark(&batch, 0, &mut verdicts, 0).unwrap();
     assert_eq!(
         (0..4)
@@ -182,7 +182,9 @@ fn zero_and_minus_zero_are_the_same_key() {
     let dir = tempfile::tempdir().unwrap();
     let collector =
         KeyCollector::new(&key(&["f"], Policy::RejectAll), &batch.schema(), dir.path()).unwrap();
-    collector.add(&batch, None, Position::new(0, 0)).unwrap();
+    collector
+        .add(&batch, None, BatchPosition::new(0, 0))
+        .unwrap();
     assert_eq!(collector.finish().unwrap().len(), 1);
 }
 
@@ -207,7 +209,7 @@ fn keys_above_the_memory_limit_are_written_to_disk_and_read_back() {
     .unwrap();
     for (seq, batch) in batches.iter().enumerate() {
         collector
-            .add(batch, None, Position::new(seq as u64, 0))
+            .add(batch, None, BatchPosition::new(seq as u64, 0))
             .unwrap();
     }
     // The file has no name, so it never remains on the disk.
@@ -225,7 +227,7 @@ fn a_source_is_as_fresh_as_its_newest_value() {
         RecordBatch::try_from_iter_with_nullable([("at", Arc::new(array) as ArrayRef, true)])
             .unwrap()
     };
-    let mut newest = Newest::new("at");
+    let mut newest = NewestTimestamp::new("at");
     assert!(!newest.age(now, within).holds());
     newest
         .add(&batch(vec![None, Some(at("2024-06-01T11:00:00Z"))]))
@@ -243,7 +245,7 @@ fn a_source_is_as_fresh_as_its_newest_value() {
         Some("2024-06-01T11:45:00Z".parse().unwrap())
     );
     assert!(newest.age(now, within).holds());
-    let mut days = Newest::new("day");
+    let mut days = NewestTimestamp::new("day");
     let day = RecordBatch::try_from_iter([(
         "day",
         Arc::new(Date32Array::from(vec![19_875])) as ArrayRef,

@@ -1,7 +1,9 @@
 //! Type checks of row expressions: types, nulls, properties, and errors at their exact place.
 
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Binding, Bindings, Influence, SqlEngine, SqlError, SqlErrorKind, TypedExpr};
+use runi_model::sql::{
+    Influence, SqlBinding, SqlBindings, SqlEngine, SqlError, SqlErrorKind, TypedExpr,
+};
 use runi_model::types::{DataType, TimeUnit};
 use runi_sql::{DataFusionEngine, eval_assertion};
 
@@ -47,13 +49,13 @@ fn schema() -> Schema {
 
 fn typed(sql: &str) -> TypedExpr {
     DataFusionEngine::shared()
-        .expr(sql, &schema(), &Bindings::new())
+        .expr(sql, &schema(), &SqlBindings::new())
         .unwrap_or_else(|errors| panic!("{sql}: {errors:?}"))
 }
 
 fn errors(sql: &str) -> Vec<SqlError> {
     DataFusionEngine::shared()
-        .expr(sql, &schema(), &Bindings::new())
+        .expr(sql, &schema(), &SqlBindings::new())
         .expect_err(sql)
 }
 
@@ -306,7 +308,7 @@ fn an_unknown_type_causes_no_further_errors() {
     assert_eq!(typed("lost > 1").ty, DataType::Boolean);
     assert!(
         DataFusionEngine::shared()
-            .expr("nope + lost", &schema(), &Bindings::new())
+            .expr("nope + lost", &schema(), &SqlBindings::new())
             .is_err()
     );
 }
@@ -314,12 +316,12 @@ fn an_unknown_type_causes_no_further_errors() {
 #[test]
 fn parameters_are_tokens() {
     let engine = DataFusionEngine::shared();
-    let value = |ty, text: &str| Binding::Value {
+    let value = |ty, text: &str| SqlBinding::Value {
         ty,
         text: Some(text.to_owned()),
     };
-    let bindings: Bindings = vec![
-        ("column".to_owned(), Binding::Column("email".to_owned())),
+    let bindings: SqlBindings = vec![
+        ("column".to_owned(), SqlBinding::Column("email".to_owned())),
         (
             "rate".to_owned(),
             value(
@@ -334,12 +336,12 @@ fn parameters_are_tokens() {
         ("name".to_owned(), value(DataType::String, "x' or '1'='1")),
         (
             "nothing".to_owned(),
-            Binding::Value {
+            SqlBinding::Value {
                 ty: DataType::Int64,
                 text: None,
             },
         ),
-        ("gone".to_owned(), Binding::Column("nope".to_owned())),
+        ("gone".to_owned(), SqlBinding::Column("nope".to_owned())),
     ];
     let ty = |sql: &str| {
         engine
@@ -446,7 +448,11 @@ fn words_such_as_user_can_be_column_names() {
     };
     for name in names {
         let typed = DataFusionEngine::shared()
-            .expr(&format!("lower({name}) = 'a'"), &schema, &Bindings::new())
+            .expr(
+                &format!("lower({name}) = 'a'"),
+                &schema,
+                &SqlBindings::new(),
+            )
             .unwrap();
         assert_eq!(
             reads(&typed),
@@ -457,7 +463,7 @@ fn words_such_as_user_can_be_column_names() {
             .query(
                 &query,
                 &[("v".to_owned(), schema.clone())],
-                &Bindings::new(),
+                &SqlBindings::new(),
             )
             .unwrap();
         assert_eq!(typed.columns[0].name, name);

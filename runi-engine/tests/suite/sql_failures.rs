@@ -6,7 +6,7 @@ use arrow::array::{
     TimestampMicrosecondArray,
 };
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Bindings, SqlEngine};
+use runi_model::sql::{SqlBindings, SqlEngine};
 use runi_model::types::{DataType, TimeUnit};
 use runi_sql::{DataFusionEngine, RunClock};
 use std::sync::Arc;
@@ -234,11 +234,11 @@ fn expressions_that_fail_for_some_values_are_known() {
     let mut failed = 0;
     for sql in EXPRESSIONS {
         // An expression that fails in every row is an error.
-        let Ok(typed) = engine.expr(sql, &schema, &Bindings::new()) else {
+        let Ok(typed) = engine.expr(sql, &schema, &SqlBindings::new()) else {
             continue;
         };
         let compiled = engine
-            .compile(sql, &rows.schema(), &Bindings::new(), RunClock::now())
+            .compile(sql, &rows.schema(), &SqlBindings::new(), RunClock::now())
             .unwrap();
         if let Err(error) = compiled.evaluate(&rows) {
             assert!(typed.fallible.is_some(), "{sql}: {error}");

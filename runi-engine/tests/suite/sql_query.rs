@@ -2,7 +2,8 @@
 
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
-    Binding, Bindings, Certainty, Influence, SqlEngine, SqlError, SqlErrorKind, TypedQuery,
+    Influence, LineageCertainty, SqlBinding, SqlBindings, SqlEngine, SqlError, SqlErrorKind,
+    TypedQuery,
 };
 use runi_model::types::DataType;
 use runi_sql::DataFusionEngine;
@@ -44,13 +45,13 @@ fn views() -> Vec<(String, Schema)> {
 
 fn typed(sql: &str) -> TypedQuery {
     DataFusionEngine::shared()
-        .query(sql, &views(), &Bindings::new())
+        .query(sql, &views(), &SqlBindings::new())
         .unwrap_or_else(|errors| panic!("{sql}: {errors:?}"))
 }
 
 fn errors(sql: &str) -> Vec<SqlError> {
     DataFusionEngine::shared()
-        .query(sql, &views(), &Bindings::new())
+        .query(sql, &views(), &SqlBindings::new())
         .expect_err(sql)
 }
 
@@ -67,7 +68,7 @@ fn lineage(sql: &str) -> Vec<String> {
             };
             format!(" {influence}:{}.{}", from.view, from.column)
         });
-        assert_eq!(column.certainty, Certainty::Exact, "{sql}");
+        assert_eq!(column.certainty, LineageCertainty::Exact, "{sql}");
         format!(
             "{} {}{} <-{}",
             column.name,
@@ -350,9 +351,9 @@ fn only_selects_are_allowed() {
 
 #[test]
 fn tables_and_columns_are_parameters() {
-    let bindings: Bindings = vec![
-        ("t".to_owned(), Binding::Table("trades".to_owned())),
-        ("c".to_owned(), Binding::Column("price".to_owned())),
+    let bindings: SqlBindings = vec![
+        ("t".to_owned(), SqlBinding::Table("trades".to_owned())),
+        ("c".to_owned(), SqlBinding::Column("price".to_owned())),
     ];
     let query = DataFusionEngine::shared()
         .query("select $c as c from $t where $c > 1", &views(), &bindings)
@@ -526,7 +527,7 @@ fn unnested_items_have_the_lineage_of_their_list() {
     assert!(error.message.contains("unnest"), "{error:?}");
     assert!(
         DataFusionEngine::shared()
-            .expr("unnest(make_array(1))", &views()[0].1, &Bindings::new())
+            .expr("unnest(make_array(1))", &views()[0].1, &SqlBindings::new())
             .unwrap_err()[0]
             .message
             .contains("`unnest` returns several rows")
@@ -556,10 +557,11 @@ fn queries_can_be_nested_up_to_the_limit() {
     // The thread of a test has a stack of 2 MiB.
     assert_eq!(typed(&chain(99, 1)).columns.len(), 2);
     // The normal form may be too large, but computing it must not overflow the stack.
-    let _ = DataFusionEngine::shared().canonical_query(&chain(99, 1), &views(), &Bindings::new());
+    let _ =
+        DataFusionEngine::shared().canonical_query(&chain(99, 1), &views(), &SqlBindings::new());
     assert!(
         DataFusionEngine::shared()
-            .canonical_query(&chain(10, 1), &views(), &Bindings::new())
+            .canonical_query(&chain(10, 1), &views(), &SqlBindings::new())
             .is_some()
     );
     for links in [100, 3000] {
@@ -806,7 +808,7 @@ fn columns_of_all_types_can_be_required() {
         let typed = DataFusionEngine::shared().query(
             "select a.x from v a cross join v b where a.x is not null",
             &[("v".to_owned(), schema)],
-            &Bindings::new(),
+            &SqlBindings::new(),
         );
         assert!(typed.is_ok_and(|typed| typed.columns.len() == 1), "{ty}");
     }

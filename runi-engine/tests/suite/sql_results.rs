@@ -9,7 +9,7 @@ use arrow::util::display::array_value_to_string;
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
 use runi_engine::EngineError;
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use runi_sql::{DataFusionEngine, QuerySession, RunClock, SessionOptions};
 use std::sync::Arc;
 
@@ -81,7 +81,7 @@ async fn run(sql: &str) -> Result<Vec<RecordBatch>, EngineError> {
         },
     )
     .unwrap();
-    let frame = session.plan(sql, &Bindings::new(), &tables())?;
+    let frame = session.plan(sql, &SqlBindings::new(), &tables())?;
     frame
         .collect()
         .await
@@ -348,7 +348,7 @@ fn times(sql: &str, zone: Option<&str>, times: &[&str]) -> Result<Vec<String>, S
     let batch = RecordBatch::try_from_iter([("at", Arc::new(at) as ArrayRef)]).unwrap();
     let schema: Arc<Schema> = batch.schema();
     let compiled = DataFusionEngine::shared()
-        .compile(sql, &schema, &Bindings::new(), RunClock::now())
+        .compile(sql, &schema, &SqlBindings::new(), RunClock::now())
         .map_err(|error| error.to_string())?;
     let values = compiled
         .evaluate(&batch)

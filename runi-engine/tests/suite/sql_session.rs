@@ -6,7 +6,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
 use futures::StreamExt;
 use runi_engine::EngineError;
-use runi_model::sql::{Binding, Bindings};
+use runi_model::sql::{SqlBinding, SqlBindings};
 use runi_sql::{DataFusionEngine, QuerySession, RunClock, SessionOptions};
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ fn batch() -> RecordBatch {
 
 async fn run_with(
     sql: &str,
-    bindings: &Bindings,
+    bindings: &SqlBindings,
     clock: RunClock,
 ) -> Result<Vec<RecordBatch>, EngineError> {
     let table: Arc<dyn TableProvider> =
@@ -45,7 +45,7 @@ async fn run_with(
 }
 
 async fn run(sql: &str) -> Result<Vec<RecordBatch>, EngineError> {
-    run_with(sql, &Bindings::new(), RunClock::now()).await
+    run_with(sql, &SqlBindings::new(), RunClock::now()).await
 }
 
 async fn message(sql: &str) -> String {
@@ -56,7 +56,7 @@ async fn message(sql: &str) -> String {
 async fn selects_run_over_named_tables() {
     let bindings = vec![(
         "least".to_owned(),
-        Binding::Value {
+        SqlBinding::Value {
             ty: runi_model::types::DataType::Int64,
             text: Some("2".to_owned()),
         },
@@ -118,7 +118,7 @@ async fn now_is_always_the_start_of_the_run() {
     let clock = RunClock::now();
     let batches = run_with(
         "select now() as a, current_timestamp as b from t",
-        &Bindings::new(),
+        &SqlBindings::new(),
         clock,
     )
     .await
@@ -131,7 +131,7 @@ async fn now_is_always_the_start_of_the_run() {
         );
     }
     let expr = DataFusionEngine::shared()
-        .compile("now()", &batch().schema(), &Bindings::new(), clock)
+        .compile("now()", &batch().schema(), &SqlBindings::new(), clock)
         .unwrap();
     let values = expr.evaluate(&batch()).unwrap();
     assert_eq!(
@@ -147,7 +147,7 @@ async fn now_is_always_the_start_of_the_run() {
 fn expressions_are_evaluated_on_batches() {
     let compile = |sql: &str| {
         DataFusionEngine::shared()
-            .compile(sql, &batch().schema(), &Bindings::new(), RunClock::now())
+            .compile(sql, &batch().schema(), &SqlBindings::new(), RunClock::now())
             .unwrap()
     };
     let truth = compile("Name is null or id > 1 and rate is null")
@@ -196,7 +196,7 @@ fn an_expression_returns_the_type_that_was_checked() {
         "trunc(cast(id as decimal(25, 3)), 2)",
     ] {
         let compiled = engine
-            .compile(sql, &batch.schema(), &Bindings::new(), RunClock::now())
+            .compile(sql, &batch.schema(), &SqlBindings::new(), RunClock::now())
             .unwrap();
         assert_eq!(
             compiled.evaluate(&batch).unwrap().data_type(),
@@ -222,7 +222,7 @@ async fn a_select_returns_the_type_that_was_checked() {
         &**DataFusionEngine::shared(),
         sql,
         &views,
-        &Bindings::new(),
+        &SqlBindings::new(),
     )
     .unwrap();
     for (column, field) in typed.columns.iter().zip(batches[0].schema().fields()) {
@@ -386,7 +386,7 @@ async fn unnest_returns_one_row_per_item() {
 fn a_long_chain_of_parts_that_can_fail_does_not_grow() {
     let evaluated = |sql: &str| -> Vec<Option<bool>> {
         let compiled = DataFusionEngine::shared()
-            .compile(sql, &batch().schema(), &Bindings::new(), RunClock::now())
+            .compile(sql, &batch().schema(), &SqlBindings::new(), RunClock::now())
             .unwrap();
         compiled.evaluate_bool(&batch()).unwrap().iter().collect()
     };
@@ -449,7 +449,7 @@ async fn spilled_rows_cannot_be_read() {
     let frame = session
         .plan(
             "select email from t order by email",
-            &Bindings::new(),
+            &SqlBindings::new(),
             &[("t".to_owned(), table)],
         )
         .unwrap();

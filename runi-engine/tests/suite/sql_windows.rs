@@ -4,7 +4,7 @@ use arrow::array::{Array, AsArray, Float64Array, Int64Array, RecordBatch, String
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use runi_sql::{QuerySession, RunClock, SessionOptions};
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ fn rows(sql: &str, partitions: usize) -> Result<Vec<Vec<i64>>, String> {
     };
     let session = QuerySession::new(RunClock::now(), &options).unwrap();
     let frame = session
-        .plan(sql, &Bindings::new(), &[("t".to_owned(), table)])
+        .plan(sql, &SqlBindings::new(), &[("t".to_owned(), table)])
         .map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().build().unwrap();
     let collected = runtime.block_on(async { tokio::spawn(frame.collect()).await });

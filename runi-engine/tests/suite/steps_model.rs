@@ -4,9 +4,9 @@ use arrow::array::{Array, AsArray, Int64Array, RecordBatch, StringViewArray};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use proptest::prelude::*;
 use runi_engine::steps::RowStep;
-use runi_io::rows::Rows;
+use runi_io::rows::RowBatch;
 use runi_model::contract::OnFail;
-use runi_model::ir::{Condition, NodeId, RowAction, RowsNode};
+use runi_model::ir::{NodeId, RowAction, RowCondition, RowsNode};
 use runi_sql::RunClock;
 use std::sync::Arc;
 
@@ -104,7 +104,7 @@ struct Step {
 }
 
 fn node(step: &Step) -> RowsNode {
-    let condition = |index: &usize| Condition {
+    let condition = |index: &usize| RowCondition {
         title: format!("p{index}"),
         sql: PREDICATES[*index].0.to_owned(),
     };
@@ -288,7 +288,7 @@ proptest! {
 
         let batch = batch(&rows);
         let compiled = RowStep::compile(&node(&step), &batch.schema(), RunClock::now()).unwrap();
-        let output = compiled.apply(Rows { batch, origin: None }).unwrap();
+        let output = compiled.apply(RowBatch { batch, origin: None }).unwrap();
         let outcomes: Vec<Outcome> = rows.iter().map(|row| model(&step, row)).collect();
 
         let passed = outcomes.iter().filter_map(|outcome| match outcome { Outcome::Passed(row) => Some(row.clone()), _ => None });
@@ -347,7 +347,7 @@ fn changes_of_columns_apply_to_all_rows() {
     }]);
     let step = RowStep::compile(&node, &batch.schema(), RunClock::now()).unwrap();
     let output = step
-        .apply(Rows {
+        .apply(RowBatch {
             batch,
             origin: None,
         })
@@ -390,7 +390,7 @@ fn reasons_contain_the_expression_but_no_value() {
     let batch = batch(&rows);
     let step = RowStep::compile(&node(&step), &batch.schema(), RunClock::now()).unwrap();
     let output = step
-        .apply(Rows {
+        .apply(RowBatch {
             batch,
             origin: None,
         })

@@ -14,32 +14,32 @@ use arrow::datatypes::{
     TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type,
     UInt32Type, UInt64Type,
 };
-use parse::Zone;
+use parse::ParsedZone;
 use runi_io::StorageError;
-use runi_io::cell::{Cell, Kind};
+use runi_io::cell::{CellKind, CellSpan};
 use runi_io::json::JsonText;
 use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The cells of one column of a batch.
 #[derive(Debug, Clone, Copy)]
-pub struct Cells<'a> {
+pub struct ColumnCells<'a> {
     pub data: &'a Buffer,
     /// The cells of all columns, row by row, `width` per row.
-    pub cells: &'a [Cell],
+    pub cells: &'a [CellSpan],
     pub width: usize,
     pub column: usize,
     pub rows: usize,
     pub quote: u8,
 }
 
-impl<'a> Cells<'a> {
-    pub fn iter(&self) -> impl Iterator<Item = Cell> + use<'a> {
+impl<'a> ColumnCells<'a> {
+    pub fn iter(&self) -> impl Iterator<Item = CellSpan> + use<'a> {
         let column = self.column;
         self.cells
             .chunks_exact(self.width.max(1))
             .take(self.rows)
-            .map(move |row| row.get(column).copied().unwrap_or(Cell::NULL))
+            .map(move |row| row.get(column).copied().unwrap_or(CellSpan::NULL))
     }
 }
 
@@ -86,16 +86,16 @@ impl RowBits {
 
 /// # Errors
 /// When text cannot be converted to the type. The compiler rejects such contracts.
-pub fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, StorageError> {
-    let is_plain = |kind: Kind| kind.is_csv() || kind == Kind::Number;
+pub fn build(ty: &DataType, cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
+    let is_plain = |kind: CellKind| kind.is_csv() || kind == CellKind::Number;
     Ok(match ty {
         DataType::Boolean => boolean(cells),
         ty if runi_io::json::is_json(ty) => json(cells),
         _ if cells
             .iter()
-            .map(Cell::kind)
-            .find(|kind| *kind != Kind::Null)
-            == Some(Kind::Binary) =>
+            .map(CellSpan::kind)
+            .find(|kind| *kind != CellKind::Null)
+            == Some(CellKind::Binary) =>
         {
             crate::pgcopy::value::build(ty, cells)?
         }
@@ -120,7 +120,7 @@ pub fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, StorageEr
             });
             let array = array
                 .with_precision_and_scale(*precision, *scale)
-                .map_err(StorageError::engine("cannot build a decimal column"))?;
+                .map_err(StorageError::context("cannot build a decimal column"))?;
             ParsedColumn {
                 array: Arc::new(array),
                 failures,
@@ -132,7 +132,7 @@ pub fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, StorageEr
         }
         DataType::Timestamp(unit, zone) => {
             let zone_name = zone.as_deref();
-            let zone = Zone::from_name(zone_name).ok_or_else(|| unsupported(ty))?;
+            let zone = ParsedZone::from_name(zone_name).ok_or_else(|| unsupported(ty))?;
             match unit {
                 TimeUnit::Second => timestamp::<TimestampSecondType>(cells, zone_name, zone, 1),
                 TimeUnit::Millisecond => {
@@ -158,23 +158,23 @@ pub fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, StorageEr
 }
 
 pub(crate) fn unsupported(ty: &DataType) -> StorageError {
-    StorageError::Engine {
+    StorageError::Other {
         context: "cannot read text".to_owned(),
         message: format!("text cannot be converted to {ty}"),
     }
 }
 
-fn is_text(kind: Kind) -> bool {
-    matches!(kind, Kind::Text | Kind::Escaped)
+fn is_text(kind: CellKind) -> bool {
+    matches!(kind, CellKind::Text | CellKind::Escaped)
 }
 
-fn is_temporal(kind: Kind) -> bool {
+fn is_temporal(kind: CellKind) -> bool {
     kind.is_csv() || is_text(kind)
 }
 
 pub(crate) fn primitive<T: ArrowPrimitiveType>(
-    cells: &Cells<'_>,
-    accepts: impl Fn(Kind) -> bool,
+    cells: &ColumnCells<'_>,
+    accepts: impl Fn(CellKind) -> bool,
     parse: impl Fn(&[u8]) -> Option<T::Native>,
 ) -> ParsedColumn {
     let (array, failures) = primitive_of::<T>(cells, accepts, parse);
@@ -186,9 +186,9 @@ pub(crate) fn primitive<T: ArrowPrimitiveType>(
 
 /// `per_second` is the number of units per second.
 fn timestamp<T: ArrowTimestampType>(
-    cells: &Cells<'_>,
+    cells: &ColumnCells<'_>,
     zone_name: Option<&str>,
-    zone: Zone,
+    zone: ParsedZone,
     per_second: i64,
 ) -> ParsedColumn {
     let (array, failures) = primitive_of::<T>(cells, is_temporal, |bytes| {
@@ -202,8 +202,8 @@ fn timestamp<T: ArrowTimestampType>(
 
 /// Parses the cells whose kind the type `accepts`. All others are failures.
 pub(crate) fn primitive_of<T: ArrowPrimitiveType>(
-    cells: &Cells<'_>,
-    accepts: impl Fn(Kind) -> bool,
+    cells: &ColumnCells<'_>,
+    accepts: impl Fn(CellKind) -> bool,
     parse: impl Fn(&[u8]) -> Option<T::Native>,
 ) -> (PrimitiveArray<T>, Option<BooleanBuffer>) {
     let mut values: Vec<T::Native> = Vec::with_capacity(cells.rows);
@@ -212,8 +212,8 @@ pub(crate) fn primitive_of<T: ArrowPrimitiveType>(
     for (row, cell) in cells.iter().enumerate() {
         let kind = cell.kind();
         let value = match kind {
-            Kind::Null => None,
-            Kind::Doubled | Kind::Escaped if accepts(kind) => {
+            CellKind::Null => None,
+            CellKind::Doubled | CellKind::Escaped if accepts(kind) => {
                 parse(&cell.value(cells.data, cells.quote))
             }
             _ if accepts(kind) => parse(cell.bytes(cells.data)),
@@ -224,7 +224,7 @@ pub(crate) fn primitive_of<T: ArrowPrimitiveType>(
             None => {
                 values.push(T::Native::default());
                 nulls.set(row);
-                if kind != Kind::Null {
+                if kind != CellKind::Null {
                     failures.set(row);
                 }
             }
@@ -237,15 +237,15 @@ pub(crate) fn primitive_of<T: ArrowPrimitiveType>(
     )
 }
 
-fn boolean(cells: &Cells<'_>) -> ParsedColumn {
+fn boolean(cells: &ColumnCells<'_>) -> ParsedColumn {
     let mut values = BooleanBufferBuilder::new(cells.rows);
     let (mut nulls, mut failures) = (RowBits::new(cells.rows), RowBits::new(cells.rows));
 
     for (row, cell) in cells.iter().enumerate() {
         let kind = cell.kind();
         let value = match kind {
-            Kind::Binary => Some(cell.bytes(cells.data) == [1]),
-            _ if kind.is_csv() || kind == Kind::Literal => {
+            CellKind::Binary => Some(cell.bytes(cells.data) == [1]),
+            _ if kind.is_csv() || kind == CellKind::Literal => {
                 parse::boolean(&cell.value(cells.data, cells.quote))
             }
             _ => None,
@@ -253,7 +253,7 @@ fn boolean(cells: &Cells<'_>) -> ParsedColumn {
         values.append(value.unwrap_or(false));
         if value.is_none() {
             nulls.set(row);
-            if kind != Kind::Null {
+            if kind != CellKind::Null {
                 failures.set(row);
             }
         }
@@ -266,7 +266,7 @@ fn boolean(cells: &Cells<'_>) -> ParsedColumn {
 }
 
 /// Every cell is a text. The texts are copied to one buffer, so that Arrow checks them together and not one by one.
-fn text(cells: &Cells<'_>) -> Result<ParsedColumn, StorageError> {
+fn text(cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
     let mut texts: Vec<u8> =
         Vec::with_capacity(cells.iter().map(|cell| cell.bytes(cells.data).len()).sum());
     let mut ends: Vec<i64> = Vec::with_capacity(cells.rows + 1);
@@ -275,8 +275,8 @@ fn text(cells: &Cells<'_>) -> Result<ParsedColumn, StorageError> {
 
     for (row, cell) in cells.iter().enumerate() {
         match cell.kind() {
-            Kind::Null => nulls.set(row),
-            Kind::Doubled | Kind::Escaped => {
+            CellKind::Null => nulls.set(row),
+            CellKind::Doubled | CellKind::Escaped => {
                 texts.extend_from_slice(&cell.value(cells.data, cells.quote))
             }
             // A JSON value of another type is also a text: `300` is "300".
@@ -287,14 +287,14 @@ fn text(cells: &Cells<'_>) -> Result<ParsedColumn, StorageError> {
 
     let array =
         LargeStringArray::try_new(OffsetBuffer::new(ends.into()), texts.into(), nulls.nulls())
-            .map_err(StorageError::engine("cannot build a text column"))?;
+            .map_err(StorageError::context("cannot build a text column"))?;
     Ok(ParsedColumn {
         array: Arc::new(StringViewArray::from(&array)),
         failures: None,
     })
 }
 
-fn binary(cells: &Cells<'_>) -> ParsedColumn {
+fn binary(cells: &ColumnCells<'_>) -> ParsedColumn {
     let mut values = BinaryViewBuilder::with_capacity(cells.rows);
     let mut failures = RowBits::new(cells.rows);
     for (row, cell) in cells.iter().enumerate() {
@@ -302,7 +302,7 @@ fn binary(cells: &Cells<'_>) -> ParsedColumn {
         let value = is_temporal(kind)
             .then(|| parse::hex(&cell.value(cells.data, cells.quote)))
             .flatten();
-        if value.is_none() && kind != Kind::Null {
+        if value.is_none() && kind != CellKind::Null {
             failures.set(row);
         }
         values.append_option(value);
@@ -316,7 +316,7 @@ fn binary(cells: &Cells<'_>) -> ParsedColumn {
 }
 
 /// Builds a column of the type `json`. A cell of a JSON record is the value itself, and any other cell contains the text of a value.
-fn json(cells: &Cells<'_>) -> ParsedColumn {
+fn json(cells: &ColumnCells<'_>) -> ParsedColumn {
     let (mut texts, mut failures) = (
         StringViewBuilder::with_capacity(cells.rows),
         RowBits::new(cells.rows),
@@ -324,11 +324,11 @@ fn json(cells: &Cells<'_>) -> ParsedColumn {
 
     for (row, cell) in cells.iter().enumerate() {
         let bytes = match cell.kind() {
-            Kind::Null => {
+            CellKind::Null => {
                 texts.append_null();
                 continue;
             }
-            Kind::Text | Kind::Escaped => {
+            CellKind::Text | CellKind::Escaped => {
                 Cow::Owned([b"\"".as_slice(), cell.bytes(cells.data), b"\""].concat())
             }
             _ => cell.value(cells.data, cells.quote),

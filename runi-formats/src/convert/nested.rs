@@ -3,22 +3,22 @@
 //! Collects the parts of all rows first, and then builds each kind of part as one column. If one part cannot be converted to its type, the
 //! whole cell is a failure.
 
-use super::{Cells, ParsedColumn, RowBits};
+use super::{ColumnCells, ParsedColumn, RowBits};
 use arrow::array::{Array, ArrayRef, BooleanArray, ListArray, MapArray, StructArray};
 use arrow::buffer::{BooleanBuffer, Buffer, OffsetBuffer, ScalarBuffer};
 use arrow::compute::{filter, is_not_null, nullif};
 use arrow::datatypes::{DataType, FieldRef, Fields};
 use runi_io::StorageError;
-use runi_io::cell::{Cell, Kind};
-use runi_io::json::Scanner;
-use runi_io::source::Names;
+use runi_io::cell::{CellKind, CellSpan};
+use runi_io::json::JsonScanner;
+use runi_io::source::NameIndex;
 use std::collections::HashSet;
 use std::sync::Arc;
 
 /// # Errors
 /// When text cannot be converted to the type.
-pub(crate) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, StorageError> {
-    let mut parts: Vec<Cell> = cells.iter().collect();
+pub(crate) fn build(ty: &DataType, cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
+    let mut parts: Vec<CellSpan> = cells.iter().collect();
     let mut failures = RowBits::new(cells.rows);
     let unquoted;
     let mut cells = *cells;
@@ -32,11 +32,11 @@ pub(crate) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, St
         {
             let start = text.len();
             text.extend_from_slice(&cell.value(cells.data, cells.quote));
-            match Scanner::new(&text, start, text.len()).whole() {
+            match JsonScanner::new(&text, start, text.len()).whole() {
                 Ok(value) => *cell = value,
                 Err(_) => {
                     failures.set(row);
-                    *cell = Cell::NULL;
+                    *cell = CellSpan::NULL;
                 }
             }
         }
@@ -52,7 +52,7 @@ pub(crate) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, St
     }
 
     let owners: Vec<u32> = (0..parts.len() as u32).collect();
-    let mut builder = Builder {
+    let mut builder = NestedBuilder {
         cells,
         brackets: &brackets,
         failures,
@@ -62,7 +62,7 @@ pub(crate) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, St
     let failures = builder.failures.finish();
     let array = match &failures {
         Some(failed) => nullif(&array, &BooleanArray::new(failed.clone(), None))
-            .map_err(StorageError::engine("cannot build a nested column"))?,
+            .map_err(StorageError::context("cannot build a nested column"))?,
         None => array,
     };
     Ok(ParsedColumn { array, failures })
@@ -87,8 +87,8 @@ fn depth(ty: &DataType) -> usize {
 }
 
 /// Adds the start and the end of each object and array in a valid value, sorted by start.
-fn find_brackets(cell: Cell, data: &[u8], found: &mut Vec<(u32, u32)>) {
-    if cell.kind() != Kind::Nested {
+fn find_brackets(cell: CellSpan, data: &[u8], found: &mut Vec<(u32, u32)>) {
+    if cell.kind() != CellKind::Nested {
         return;
     }
 
@@ -123,19 +123,19 @@ fn find_brackets(cell: Cell, data: &[u8], found: &mut Vec<(u32, u32)>) {
 }
 
 /// Builds the arrays of a column and of its parts.
-struct Builder<'a> {
-    cells: Cells<'a>,
+struct NestedBuilder<'a> {
+    cells: ColumnCells<'a>,
     brackets: &'a [(u32, u32)],
     /// The rows of the column with a part that could not be converted.
     failures: RowBits,
 }
 
-impl<'a> Builder<'a> {
+impl<'a> NestedBuilder<'a> {
     /// Builds the array of all parts of one type. `owners` contains the row of each part.
     fn parts(
         &mut self,
         ty: &DataType,
-        parts: &[Cell],
+        parts: &[CellSpan],
         owners: &[u32],
     ) -> Result<ArrayRef, StorageError> {
         match ty {
@@ -147,7 +147,7 @@ impl<'a> Builder<'a> {
             _ => {
                 let leaf = super::build(
                     ty,
-                    &Cells {
+                    &ColumnCells {
                         cells: parts,
                         width: 1,
                         column: 0,
@@ -165,16 +165,16 @@ impl<'a> Builder<'a> {
     }
 
     /// Returns a scanner if the part starts with `bracket`. Otherwise the part becomes null, and its row a failure unless it already was null.
-    fn open(&mut self, cell: Cell, bracket: u8, owner: u32) -> Option<Scanner<'a>> {
+    fn open(&mut self, cell: CellSpan, bracket: u8, owner: u32) -> Option<JsonScanner<'a>> {
         let bytes = cell.bytes(self.cells.data);
-        if cell.kind() == Kind::Nested && bytes.first() == Some(&bracket) {
+        if cell.kind() == CellKind::Nested && bytes.first() == Some(&bracket) {
             let start = cell.start() as usize;
             return Some(
-                Scanner::new(self.cells.data, start, start + bytes.len())
+                JsonScanner::new(self.cells.data, start, start + bytes.len())
                     .with_brackets(self.brackets),
             );
         }
-        if cell.kind() != Kind::Null {
+        if cell.kind() != CellKind::Null {
             self.failures.set(owner as usize);
         }
         None
@@ -183,7 +183,7 @@ impl<'a> Builder<'a> {
     fn list(
         &mut self,
         item: &FieldRef,
-        parts: &[Cell],
+        parts: &[CellSpan],
         owners: &[u32],
     ) -> Result<ArrayRef, StorageError> {
         let (mut items, mut item_owners, mut offsets) = (Vec::new(), Vec::new(), vec![0_i32]);
@@ -207,7 +207,7 @@ impl<'a> Builder<'a> {
         let values = self.parts(item.data_type(), &items, &item_owners)?;
         let offsets = OffsetBuffer::new(ScalarBuffer::from(offsets));
         let list = ListArray::try_new(Arc::clone(item), offsets, values, nulls.nulls());
-        Ok(Arc::new(list.map_err(StorageError::engine(
+        Ok(Arc::new(list.map_err(StorageError::context(
             "cannot build a list column",
         ))?))
     }
@@ -215,12 +215,13 @@ impl<'a> Builder<'a> {
     fn structure(
         &mut self,
         fields: &Fields,
-        parts: &[Cell],
+        parts: &[CellSpan],
         owners: &[u32],
     ) -> Result<ArrayRef, StorageError> {
-        let mut children: Vec<Vec<Cell>> = vec![vec![Cell::NULL; parts.len()]; fields.len()];
+        let mut children: Vec<Vec<CellSpan>> =
+            vec![vec![CellSpan::NULL; parts.len()]; fields.len()];
         let mut nulls = RowBits::new(parts.len());
-        let names: Names = fields.iter().map(|field| field.name().as_str()).collect();
+        let names: NameIndex = fields.iter().map(|field| field.name().as_str()).collect();
         // For each field, the last part that has it, counted from 1.
         let mut last_part = vec![0; fields.len()];
         let (data, quote) = (self.cells.data, self.cells.quote);
@@ -232,7 +233,7 @@ impl<'a> Builder<'a> {
             };
 
             let (mut next, mut is_ambiguous) = (0, false);
-            let mut put = |key: Cell, value: Cell| {
+            let mut put = |key: CellSpan, value: CellSpan| {
                 let Some(child) = names.find(&key.value(data, quote), next) else {
                     return;
                 };
@@ -258,7 +259,7 @@ impl<'a> Builder<'a> {
         }
         let built =
             StructArray::try_new_with_length(fields.clone(), arrays, nulls.nulls(), parts.len());
-        Ok(Arc::new(built.map_err(StorageError::engine(
+        Ok(Arc::new(built.map_err(StorageError::context(
             "cannot build a struct column",
         ))?))
     }
@@ -267,7 +268,7 @@ impl<'a> Builder<'a> {
         &mut self,
         entries: &FieldRef,
         sorted: bool,
-        parts: &[Cell],
+        parts: &[CellSpan],
         owners: &[u32],
     ) -> Result<ArrayRef, StorageError> {
         let DataType::Struct(fields) = entries.data_type() else {
@@ -291,14 +292,18 @@ impl<'a> Builder<'a> {
             };
 
             seen.clear();
-            let mut put = |key: Cell, value: Cell| {
+            let mut put = |key: CellSpan, value: CellSpan| {
                 if !seen.insert(key.value(data, quote)) {
                     self.failures.set(*owner as usize);
                 }
                 // JSON keys are always strings, so convert them to the key type like CSV cells.
                 let start = key.start() as usize;
-                let plain = Cell::new(Kind::Bare, start, start + key.bytes(data).len());
-                keys.push(if key.kind() == Kind::Text { plain } else { key });
+                let plain = CellSpan::new(CellKind::Bare, start, start + key.bytes(data).len());
+                keys.push(if key.kind() == CellKind::Text {
+                    plain
+                } else {
+                    key
+                });
                 values.push(value);
                 entry_owners.push(*owner);
             };
@@ -316,7 +321,7 @@ impl<'a> Builder<'a> {
             without_null_keys(&keys, &values, &offsets)?
         };
 
-        let failed = || StorageError::engine("cannot build a map column");
+        let failed = || StorageError::context("cannot build a map column");
         let inner =
             StructArray::try_new(fields.clone(), vec![keys, values], None).map_err(failed())?;
         let built = MapArray::try_new(
@@ -332,7 +337,7 @@ impl<'a> Builder<'a> {
 
 /// An error here is a bug, because the scanner has already accepted these bytes.
 fn scanned(result: Result<(), impl std::fmt::Display>) -> Result<(), StorageError> {
-    result.map_err(StorageError::engine("cannot build a nested column"))
+    result.map_err(StorageError::context("cannot build a nested column"))
 }
 
 fn without_null_keys(
@@ -340,9 +345,9 @@ fn without_null_keys(
     values: &ArrayRef,
     offsets: &[i32],
 ) -> Result<(ArrayRef, ArrayRef, Vec<i32>), StorageError> {
-    let keep = is_not_null(keys).map_err(StorageError::engine("cannot build a map column"))?;
+    let keep = is_not_null(keys).map_err(StorageError::context("cannot build a map column"))?;
     let filtered = |array: &ArrayRef| {
-        filter(array, &keep).map_err(StorageError::engine("cannot build a map column"))
+        filter(array, &keep).map_err(StorageError::context("cannot build a map column"))
     };
     let mut sum = 0;
     let mut before = vec![0_i32];

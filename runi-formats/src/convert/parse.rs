@@ -240,7 +240,7 @@ pub(crate) fn time(bytes: &[u8]) -> Option<i64> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Zone {
+pub(crate) enum ParsedZone {
     /// A local time without a zone.
     None,
     /// A constant offset in seconds east of UTC.
@@ -249,7 +249,7 @@ pub(crate) enum Zone {
     Named(Tz),
 }
 
-impl Zone {
+impl ParsedZone {
     /// `None` if there is no zone with this name.
     pub(crate) fn from_name(name: Option<&str>) -> Option<Self> {
         match name {
@@ -284,7 +284,7 @@ fn offset(bytes: &[u8]) -> Option<i32> {
 /// Text without an offset is a local time in the zone of the field. It is invalid if a clock change skips or repeats this hour. A field
 /// without a zone accepts only the offset UTC, because any other offset would change the local time.
 #[inline]
-pub(crate) fn timestamp(bytes: &[u8], zone: Zone, per_second: i64) -> Option<i64> {
+pub(crate) fn timestamp(bytes: &[u8], zone: ParsedZone, per_second: i64) -> Option<i64> {
     let (day, rest) = split_date(bytes)?;
     let day = i64::from(day);
     let (nanos, rest) = match rest {
@@ -296,10 +296,10 @@ pub(crate) fn timestamp(bytes: &[u8], zone: Zone, per_second: i64) -> Option<i64
 
     let wall = day * 86_400 + nanos / NANOS;
     let east = match (rest, zone) {
-        ([], Zone::None) => 0,
-        ([], Zone::Fixed(east)) => east,
-        ([], Zone::Named(tz)) => offset_at(wall, tz)?,
-        (text, Zone::None) => offset(text).filter(|east| *east == 0)?,
+        ([], ParsedZone::None) => 0,
+        ([], ParsedZone::Fixed(east)) => east,
+        ([], ParsedZone::Named(tz)) => offset_at(wall, tz)?,
+        (text, ParsedZone::None) => offset(text).filter(|east| *east == 0)?,
         (text, _) => offset(text)?,
     };
 
@@ -473,8 +473,8 @@ mod tests {
 
     #[test]
     fn timestamps_use_the_zone_of_the_field() {
-        let utc = Zone::Fixed(0);
-        let paris = Zone::from_name(Some("Europe/Paris")).unwrap_or(Zone::None);
+        let utc = ParsedZone::Fixed(0);
+        let paris = ParsedZone::from_name(Some("Europe/Paris")).unwrap_or(ParsedZone::None);
         let cases = [
             ("1970-01-02", utc, Some(86_400_000_000)),
             ("1970-01-01T00:00:01.5Z", utc, Some(1_500_000)),
@@ -488,8 +488,8 @@ mod tests {
                 paris,
                 Some(1_729_992_600_000_000),
             ),
-            ("1970-01-01T00:00:00+01:00", Zone::None, None),
-            ("1970-01-01T00:00:00Z", Zone::None, Some(0)),
+            ("1970-01-01T00:00:00+01:00", ParsedZone::None, None),
+            ("1970-01-01T00:00:00Z", ParsedZone::None, Some(0)),
             ("1970-01-01T00:00:00.1234567Z", utc, None),
             ("1970-01-01T24:00:00Z", utc, None),
             ("soon", utc, None),
@@ -506,7 +506,10 @@ mod tests {
             assert_eq!(timestamp(text.as_bytes(), zone, 1_000_000), value, "{text}");
         }
 
-        assert_eq!(timestamp(b"1970-01-01T00:00:01", Zone::None, 1), Some(1));
+        assert_eq!(
+            timestamp(b"1970-01-01T00:00:01", ParsedZone::None, 1),
+            Some(1)
+        );
         assert_eq!(time(b"10:00:00.000001"), Some(36_000_000_001));
         assert_eq!(time(b"10:00:00Z"), None);
     }

@@ -12,7 +12,7 @@ pub(crate) struct Charset {
 }
 
 impl Charset {
-    /// `name` is that of a [`Shape`](runi_model::ir::Shape).
+    /// `name` is that of a [`FileOptions`](runi_model::ir::FileOptions).
     pub(crate) fn new(name: &str) -> Self {
         Self {
             encoding: Encoding::for_label(name.as_bytes()).unwrap_or(UTF_8),

@@ -7,9 +7,9 @@ use memchr::memchr;
 use runi_io::StorageError;
 use runi_io::source::drift::{self, ColumnMatch};
 use runi_io::source::{
-    DataFile, Drift, Names, OpenSource, ReadOptions, SourceSpec, contract_schema,
+    DataFile, NameIndex, OpenSource, ReadOptions, SchemaDrift, SourceSpec, contract_schema,
 };
-use runi_model::ir::Csv;
+use runi_model::ir::CsvDialect;
 use std::fmt::Display;
 
 /// Reads the header of each file and matches the columns by name.
@@ -18,11 +18,11 @@ use std::fmt::Display;
 /// When a header is invalid or has a duplicate column, or the contract does not allow the drift.
 pub(crate) fn open(
     spec: &SourceSpec<'_>,
-    format: &Csv,
+    format: &CsvDialect,
     files: Vec<DataFile>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
-    let Csv {
+    let CsvDialect {
         delimiter,
         header,
         quote,
@@ -39,7 +39,7 @@ pub(crate) fn open(
         .contract
         .map(|c| c.fields.iter().map(|f| f.name.clone()).collect())
         .unwrap_or_default();
-    let mut drifts: Vec<Drift> = Vec::new();
+    let mut drifts: Vec<SchemaDrift> = Vec::new();
     let mut opened = Vec::new();
 
     for file in files {
@@ -80,7 +80,7 @@ pub(crate) fn open(
         let mut names_are_data = false;
         let targets: Vec<Option<usize>> = match spec.contract {
             Some(_) if first.is_none() && *header => {
-                drifts.push(Drift::NoHeader.in_file(several, &file.name));
+                drifts.push(SchemaDrift::NoHeader.in_file(several, &file.name));
                 (0..columns.len()).map(Some).collect()
             }
             Some(contract) => {
@@ -165,7 +165,7 @@ fn check_unique_columns(
     if let Some(duplicate) = columns
         .iter()
         .map(String::as_str)
-        .collect::<Names>()
+        .collect::<NameIndex>()
         .duplicate()
     {
         // If the header is missing, this may be a value instead of a name.

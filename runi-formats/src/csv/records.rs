@@ -1,8 +1,8 @@
 //! Splits a CSV record into cells.
 
-use crate::text::{Marks, Refusal, Span, TextFormat};
+use crate::text::{RecordRejection, RecordSpan, SpecialBytes, TextFormat};
 use memchr::{memchr, memchr_iter};
-use runi_io::cell::{Cell, Kind};
+use runi_io::cell::{CellKind, CellSpan};
 use runi_io::rows::RawCell;
 
 /// Other readers take it for a line end.
@@ -71,7 +71,7 @@ impl CsvFormat {
     }
 
     #[inline]
-    fn bare(&self, data: &[u8], start: usize, end: usize) -> Cell {
+    fn bare(&self, data: &[u8], start: usize, end: usize) -> CellSpan {
         let null = if start == end {
             self.empty_is_null
         } else {
@@ -82,9 +82,9 @@ impl CsvFormat {
                     .any(|null| Some(null.as_slice()) == data.get(start..end))
         };
         if null {
-            Cell::NULL
+            CellSpan::NULL
         } else {
-            Cell::new(Kind::Bare, start, end)
+            CellSpan::new(CellKind::Bare, start, end)
         }
     }
 
@@ -96,7 +96,7 @@ impl CsvFormat {
         data: &[u8],
         start: usize,
         end: usize,
-        mut each: impl FnMut(usize, Cell),
+        mut each: impl FnMut(usize, CellSpan),
     ) -> usize {
         let record = data.get(..end).unwrap_or(data);
         let (mut at, mut column) = (start, 0);
@@ -107,9 +107,9 @@ impl CsvFormat {
                 each(
                     column,
                     if doubled {
-                        Cell::new(Kind::Doubled, at, cell_end)
+                        CellSpan::new(CellKind::Doubled, at, cell_end)
                     } else {
-                        Cell::new(Kind::Quoted, at + 1, close)
+                        CellSpan::new(CellKind::Quoted, at + 1, close)
                     },
                 );
                 cell_end
@@ -147,20 +147,20 @@ impl TextFormat for CsvFormat {
     fn split(
         &self,
         data: &[u8],
-        span: Span,
-        marks: Marks,
-        cells: &mut Vec<Cell>,
-    ) -> Result<(), Refusal> {
+        span: RecordSpan,
+        marks: SpecialBytes,
+        cells: &mut Vec<CellSpan>,
+    ) -> Result<(), RecordRejection> {
         let base = cells.len();
-        cells.resize(base + self.width, Cell::NULL);
+        cells.resize(base + self.width, CellSpan::NULL);
         let row = cells.get_mut(base..).unwrap_or_default();
         let (start, end) = (span.start as usize, span.end as usize);
 
         let has_return = marks.returns && memchr(b'\r', span.slice(data)).is_some();
         let mut bare_return = false;
-        let mut put = |column: usize, cell: Cell| {
+        let mut put = |column: usize, cell: CellSpan| {
             bare_return |= has_return
-                && cell.kind() == Kind::Bare
+                && cell.kind() == CellKind::Bare
                 && memchr(b'\r', cell.bytes(data)).is_some();
             if let Some(Some(target)) = self.targets.get(column)
                 && let Some(slot) = row.get_mut(*target)

@@ -5,11 +5,11 @@
 use super::charset::Charset;
 use crate::encode::cell_text::{CellTexts, PLAIN};
 use crate::encode::output::CompressedOutput;
-use crate::encode::{EncodeError, Encoded, Encoder, for_text};
+use crate::encode::{EncodeError, EncodedFile, FileEncoder, for_text};
 use arrow::array::{Array, ArrayRef};
 use arrow::datatypes::FieldRef;
 use arrow::util::display::FormatOptions;
-use runi_model::ir::{Csv, Shape};
+use runi_model::ir::{CsvDialect, FileOptions};
 use std::io::Write as _;
 
 /// The size at which the buffer is written to the output.
@@ -18,7 +18,7 @@ const CHUNK: usize = 256 * 1024;
 /// Lines end with a line feed on all systems.
 pub(crate) struct CsvEncoder {
     output: CompressedOutput,
-    dialect: Csv,
+    dialect: CsvDialect,
     null: String,
     /// Whether a cell with this byte is quoted.
     is_special: [bool; 256],
@@ -34,8 +34,8 @@ pub(crate) struct CsvEncoder {
 impl CsvEncoder {
     pub(crate) fn new(
         output: CompressedOutput,
-        dialect: Csv,
-        shape: &Shape,
+        dialect: CsvDialect,
+        shape: &FileOptions,
         fields: &[FieldRef],
     ) -> Result<Self, EncodeError> {
         let (charset, decimal_comma) = (
@@ -145,7 +145,7 @@ impl CsvEncoder {
     }
 }
 
-impl Encoder for CsvEncoder {
+impl FileEncoder for CsvEncoder {
     fn write(&mut self, columns: Vec<ArrayRef>, rows: usize) -> Result<(), EncodeError> {
         let shown = FormatOptions::new().with_display_error(false);
         let json = runi_io::json::encoder_options();
@@ -203,7 +203,7 @@ impl Encoder for CsvEncoder {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Encoded, EncodeError> {
+    fn finish(mut self: Box<Self>) -> Result<EncodedFile, EncodeError> {
         self.flush()?;
         Ok(self.output.finish()?)
     }

@@ -13,16 +13,16 @@ pub(crate) const BLOCK_ROWS: usize = 64 * 1024;
 const BLOCK_BYTES: usize = 64 * 1024 * 1024;
 
 /// The arrays of each column of a block.
-pub(crate) type Pieces = Vec<Vec<ArrayRef>>;
+pub(crate) type BlockColumns = Vec<Vec<ArrayRef>>;
 
 /// Collects rows until a block is full.
-pub(crate) struct Blocks {
-    pieces: Pieces,
+pub(crate) struct BlockBuffer {
+    pieces: BlockColumns,
     rows: usize,
     bytes: usize,
 }
 
-impl Blocks {
+impl BlockBuffer {
     pub(crate) fn new(columns: usize) -> Self {
         Self {
             pieces: vec![Vec::new(); columns],
@@ -32,7 +32,7 @@ impl Blocks {
     }
 
     /// Adds rows. Returns the blocks that are full now, and their row counts.
-    pub(crate) fn push(&mut self, columns: &[ArrayRef], rows: usize) -> Vec<(Pieces, usize)> {
+    pub(crate) fn push(&mut self, columns: &[ArrayRef], rows: usize) -> Vec<(BlockColumns, usize)> {
         let mut weights = vec![0; rows];
         columns
             .iter()
@@ -62,7 +62,7 @@ impl Blocks {
     }
 
     /// The remaining rows as a smaller block. `None` if there are none.
-    pub(crate) fn rest(&mut self) -> Option<(Pieces, usize)> {
+    pub(crate) fn rest(&mut self) -> Option<(BlockColumns, usize)> {
         if self.rows == 0 {
             return None;
         }
@@ -116,7 +116,7 @@ mod tests {
 
     /// The row count of each block, for batches of `size` rows.
     fn cut(column: &ArrayRef, size: usize) -> Vec<usize> {
-        let mut blocks = Blocks::new(1);
+        let mut blocks = BlockBuffer::new(1);
         let mut rows = Vec::new();
         for start in (0..column.len()).step_by(size) {
             let take = size.min(column.len() - start);

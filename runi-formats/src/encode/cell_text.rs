@@ -18,13 +18,13 @@ pub(crate) enum CellTexts<'a> {
     Text(&'a StringArray),
     LargeText(&'a LargeStringArray),
     /// Numbers, dates, times and bytes.
-    Shown(Option<Fast<'a>>, ArrayFormatter<'a>),
+    Shown(Option<FastFormatter<'a>>, ArrayFormatter<'a>),
     /// Lists, structs and maps.
     Json(NullableEncoder<'a>),
 }
 
 /// The types that Arrow's formatter is slow for.
-pub(crate) enum Fast<'a> {
+pub(crate) enum FastFormatter<'a> {
     Boolean(&'a BooleanArray),
     Integer(Int64Array),
     Decimal {
@@ -52,7 +52,7 @@ impl<'a> CellTexts<'a> {
             DataType::LargeUtf8 => Self::LargeText(column.as_string()),
             ty if ty.is_nested() => Self::Json(make_encoder(field, column.as_ref(), json)?),
             _ => Self::Shown(
-                Fast::new(column)?,
+                FastFormatter::new(column)?,
                 ArrayFormatter::try_new(column.as_ref(), shown)?,
             ),
         })
@@ -70,7 +70,7 @@ impl<'a> CellTexts<'a> {
             Self::LargeText(values) => text.extend_from_slice(values.value(row).as_bytes()),
             Self::Shown(fast, values) => {
                 if !fast.as_ref().is_some_and(|fast| fast.write(row, text)) {
-                    return values.value(row).write(&mut Utf8(text)).is_ok();
+                    return values.value(row).write(&mut Utf8Writer(text)).is_ok();
                 }
             }
             Self::Json(values) => values.encode(row, text),
@@ -80,16 +80,16 @@ impl<'a> CellTexts<'a> {
 }
 
 /// `write!` into bytes would panic for a value without a text, such as an infinite date.
-struct Utf8<'a>(&'a mut Vec<u8>);
+struct Utf8Writer<'a>(&'a mut Vec<u8>);
 
-impl std::fmt::Write for Utf8<'_> {
+impl std::fmt::Write for Utf8Writer<'_> {
     fn write_str(&mut self, text: &str) -> std::fmt::Result {
         self.0.extend_from_slice(text.as_bytes());
         Ok(())
     }
 }
 
-impl<'a> Fast<'a> {
+impl<'a> FastFormatter<'a> {
     fn new(column: &'a ArrayRef) -> Result<Option<Self>, EncodeError> {
         let numbers = || -> Result<Int64Array, EncodeError> {
             Ok(cast(column, &DataType::Int64)?.as_primitive().clone())

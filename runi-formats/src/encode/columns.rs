@@ -5,7 +5,7 @@ use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
 use runi_io::json;
-use runi_model::ir::Format;
+use runi_model::ir::StorageFormat;
 use std::sync::Arc;
 
 /// A column that Delta tables cannot store.
@@ -60,10 +60,10 @@ fn parquet_type(ty: &DataType) -> Option<DataType> {
 }
 
 /// The type that a sink writes instead of `ty`, if its format lacks this one. `None` for lists, structs and maps.
-pub(crate) fn substitute(format: &Format, ty: &DataType) -> Option<DataType> {
+pub(crate) fn substitute(format: &StorageFormat, ty: &DataType) -> Option<DataType> {
     match format {
-        Format::Parquet { .. } => parquet_type(ty),
-        Format::Delta => delta_type(ty).ok().flatten(),
+        StorageFormat::Parquet { .. } => parquet_type(ty),
+        StorageFormat::Delta => delta_type(ty).ok().flatten(),
         _ => None,
     }
 }

@@ -7,7 +7,7 @@ mod offsets;
 pub(crate) mod output;
 
 pub use offsets::for_text;
-pub use output::{Encoded, Output};
+pub use output::{EncodedFile, HashingOutput};
 
 use arrow::array::ArrayRef;
 use arrow::error::ArrowError;
@@ -18,8 +18,8 @@ use std::io;
 use std::path::Path;
 
 /// Writes columns to one file.
-pub trait Encoder: Send {
-    /// Whether [`Encoder::write`] accepts views for text and binary columns.
+pub trait FileEncoder: Send {
+    /// Whether [`FileEncoder::write`] accepts views for text and binary columns.
     fn accepts_views(&self) -> bool {
         false
     }
@@ -28,7 +28,7 @@ pub trait Encoder: Send {
     fn write(&mut self, columns: Vec<ArrayRef>, rows: usize) -> Result<(), EncodeError>;
 
     /// Completes the file and syncs it to the disk.
-    fn finish(self: Box<Self>) -> Result<Encoded, EncodeError>;
+    fn finish(self: Box<Self>) -> Result<EncodedFile, EncodeError>;
 }
 
 /// An encoding error. [`EncodeError::at`] adds the name and the path of the sink.

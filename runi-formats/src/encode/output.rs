@@ -12,14 +12,14 @@ const BUFFER: usize = 512 * 1024;
 const SYNC_BYTES: u64 = 16 * 1024 * 1024;
 
 /// A complete file.
-pub struct Encoded {
+pub struct EncodedFile {
     pub bytes: u64,
     /// `blake3:` and the hash of the content.
     pub digest: String,
 }
 
 /// Computes the digest of the bytes that are written.
-pub struct Output {
+pub struct HashingOutput {
     file: BufWriter<File>,
     hasher: blake3::Hasher,
     bytes: u64,
@@ -67,7 +67,7 @@ impl BackgroundSync {
     }
 }
 
-impl Output {
+impl HashingOutput {
     pub fn new(file: File) -> Self {
         Self {
             file: BufWriter::with_capacity(BUFFER, file),
@@ -78,20 +78,20 @@ impl Output {
     }
 
     /// Waits until all bytes are on the disk.
-    pub fn finish(mut self) -> io::Result<Encoded> {
+    pub fn finish(mut self) -> io::Result<EncodedFile> {
         self.sync.wait()?;
         self.file
             .into_inner()
             .map_err(io::IntoInnerError::into_error)?
             .sync_all()?;
-        Ok(Encoded {
+        Ok(EncodedFile {
             bytes: self.bytes,
             digest: digest(self.hasher.finalize()),
         })
     }
 }
 
-impl Write for Output {
+impl Write for HashingOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.hasher.update(bytes.get(..written).unwrap_or(bytes));
@@ -107,14 +107,14 @@ impl Write for Output {
 
 /// An output with optional compression.
 pub(crate) enum CompressedOutput {
-    Plain(Output),
-    Gzip(Box<flate2::write::GzEncoder<Output>>),
-    Zstd(zstd::Encoder<'static, Output>),
+    Plain(HashingOutput),
+    Gzip(Box<flate2::write::GzEncoder<HashingOutput>>),
+    Zstd(zstd::Encoder<'static, HashingOutput>),
 }
 
 impl CompressedOutput {
     /// `compression` must not be `Auto`, which means no compression here.
-    pub(crate) fn new(output: Output, compression: Compression) -> io::Result<Self> {
+    pub(crate) fn new(output: HashingOutput, compression: Compression) -> io::Result<Self> {
         Ok(match compression {
             Compression::Auto | Compression::None => Self::Plain(output),
             // The header contains no name and no time, so the bytes depend only on the rows.
@@ -130,8 +130,8 @@ impl CompressedOutput {
         })
     }
 
-    /// Completes the compression and calls [`Output::finish`].
-    pub(crate) fn finish(self) -> io::Result<Encoded> {
+    /// Completes the compression and calls [`HashingOutput::finish`].
+    pub(crate) fn finish(self) -> io::Result<EncodedFile> {
         match self {
             Self::Plain(output) => output.finish(),
             Self::Gzip(encoder) => encoder.finish()?.finish(),

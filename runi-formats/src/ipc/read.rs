@@ -2,7 +2,7 @@
 
 use super::messages::{check_size, message, next_message};
 use crate::detect::explain_file;
-use crate::typed::{Columns, TypedFile, TypedPiece, guarded, input_file};
+use crate::typed::{TypedColumns, TypedFile, TypedPiece, guarded, input_file};
 use arrow::array::RecordBatch;
 use arrow::buffer::Buffer;
 use arrow::datatypes::Schema;
@@ -13,7 +13,8 @@ use arrow::ipc::{Block, root_as_footer};
 use parquet::file::reader::Length;
 use runi_io::StorageError;
 use runi_io::source::{
-    DataFile, InputFile, OpenFile, OpenSource, Piece, ReadOptions, Reader, SourceReader, SourceSpec,
+    BlobReader, DataFile, InputFile, OpenFile, OpenSource, ReadOptions, SourcePiece, SourceReader,
+    SourceSpec,
 };
 use runi_model::lock;
 use std::io::ErrorKind::{InvalidData, InvalidInput, UnexpectedEof};
@@ -29,7 +30,7 @@ pub(crate) fn open(
     files: Vec<DataFile>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
-    let mut columns = Columns::new(spec, &files);
+    let mut columns = TypedColumns::new(spec, &files);
     let mut opened = Vec::with_capacity(files.len());
     for file in files {
         let failed = |error: ArrowError| match error {
@@ -47,7 +48,9 @@ pub(crate) fn open(
         };
 
         let open = file.open()?;
-        let (body, schema) = guarded(spec.name, &file.name, || Body::open(&open).map_err(failed))?;
+        let (body, schema) = guarded(spec.name, &file.name, || {
+            IpcBody::open(&open).map_err(failed)
+        })?;
         let Some(layout) = columns.add(&file, &schema)? else {
             continue;
         };
@@ -62,7 +65,7 @@ pub(crate) fn open(
     let (schema, drift) = columns.finish()?;
     let bytes = opened.iter().map(|file| file.file.bytes).sum();
     let rows = opened.iter().map(|file| file.body.rows()).sum();
-    let state = Mutex::new(ReadState {
+    let state = Mutex::new(IpcReadState {
         file: 0,
         batch: 0,
         seq: 0,
@@ -88,10 +91,10 @@ pub(crate) fn open(
 struct IpcFile {
     file: DataFile,
     typed: Arc<TypedFile>,
-    body: Body,
+    body: IpcBody,
 }
 
-enum Body {
+enum IpcBody {
     /// The file format. Each batch has a position and a number of rows.
     Blocks {
         decoder: Arc<FileDecoder>,
@@ -100,7 +103,7 @@ enum Body {
     Stream,
 }
 
-impl Body {
+impl IpcBody {
     fn open(file: &OpenFile) -> Result<(Self, Schema), ArrowError> {
         let mut reader = file.reader();
         let mut magic = [0; 6];
@@ -210,7 +213,7 @@ pub(crate) fn stream_schema(bytes: &[u8]) -> Option<Schema> {
 /// The batches of a stream in memory. `None` if it is invalid. It stops after the batch with which their size exceeds `limit`.
 pub(crate) fn read_stream(bytes: &[u8], limit: u64) -> Option<Vec<RecordBatch>> {
     let read = || {
-        let (mut stream, mut batches, mut size) = (Stream::new(bytes), Vec::new(), 0_u64);
+        let (mut stream, mut batches, mut size) = (IpcStream::new(bytes), Vec::new(), 0_u64);
         while size <= limit
             && let Some(batch) = stream.next().ok()?
         {
@@ -226,7 +229,7 @@ pub(crate) fn read_stream(bytes: &[u8], limit: u64) -> Option<Vec<RecordBatch>> 
     guarded("", "", || Ok(read())).ok()?
 }
 
-struct Stream<R = BufReader<Reader>> {
+struct IpcStream<R = BufReader<BlobReader>> {
     reader: R,
     decoder: StreamDecoder,
     /// The part of a message that is not decoded yet.
@@ -234,7 +237,7 @@ struct Stream<R = BufReader<Reader>> {
     has_ended: bool,
 }
 
-impl<R: Read> Stream<R> {
+impl<R: Read> IpcStream<R> {
     fn new(reader: R) -> Self {
         Self {
             reader,
@@ -264,14 +267,14 @@ impl<R: Read> Stream<R> {
     }
 }
 
-struct ReadState {
+struct IpcReadState {
     file: usize,
     /// The index of the next batch in the file.
     batch: usize,
     seq: u64,
     /// The number of rows in the previous batches of the file.
     records: u64,
-    stream: Option<Stream>,
+    stream: Option<IpcStream>,
     /// The number of rows in each completed file.
     read: Vec<u64>,
 }
@@ -280,7 +283,7 @@ struct IpcReader {
     files: Vec<IpcFile>,
     batch_rows: usize,
     bytes: u64,
-    state: Mutex<ReadState>,
+    state: Mutex<IpcReadState>,
 }
 
 impl IpcReader {
@@ -288,16 +291,16 @@ impl IpcReader {
     fn batch(
         &self,
         file: &IpcFile,
-        state: &mut ReadState,
-    ) -> Result<Option<(Batch, u64)>, StorageError> {
-        let context = || StorageError::engine(format!("cannot read `{}`", file.file.name));
+        state: &mut IpcReadState,
+    ) -> Result<Option<(IpcBatch, u64)>, StorageError> {
+        let context = || StorageError::context(format!("cannot read `{}`", file.file.name));
         guarded(&file.typed.source, &file.file.name, || match &file.body {
-            Body::Blocks { decoder, blocks } => {
+            IpcBody::Blocks { decoder, blocks } => {
                 let Some((block, rows)) = blocks.get(state.batch) else {
                     return Ok(None);
                 };
                 Ok(Some((
-                    Batch::Encoded {
+                    IpcBatch::Encoded {
                         decoder: Arc::clone(decoder),
                         file: file.file.clone(),
                         block: *block,
@@ -305,22 +308,22 @@ impl IpcReader {
                     *rows,
                 )))
             }
-            Body::Stream => {
+            IpcBody::Stream => {
                 let stream = match &mut state.stream {
                     Some(stream) => stream,
-                    none => none.insert(Stream::new(BufReader::new(file.file.open()?.reader()))),
+                    none => none.insert(IpcStream::new(BufReader::new(file.file.open()?.reader()))),
                 };
                 let batch = stream.next().map_err(context())?;
                 Ok(batch
                     .map(|batch| (batch.num_rows() as u64, batch))
-                    .map(|(rows, batch)| (Batch::Decoded(batch), rows)))
+                    .map(|(rows, batch)| (IpcBatch::Decoded(batch), rows)))
             }
         })
     }
 }
 
 impl SourceReader for IpcReader {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         let mut state = lock(&self.state);
         while let Some(file) = self.files.get(state.file) {
             if let Some((batch, rows)) = self.batch(file, &mut state)? {
@@ -375,7 +378,7 @@ impl SourceReader for IpcReader {
 }
 
 /// A batch of a file. The stream format is decoded while it is read.
-enum Batch {
+enum IpcBatch {
     Encoded {
         decoder: Arc<FileDecoder>,
         file: DataFile,
@@ -384,9 +387,9 @@ enum Batch {
     Decoded(RecordBatch),
 }
 
-impl Batch {
+impl IpcBatch {
     fn read(self, typed: &TypedFile) -> Result<RecordBatch, StorageError> {
-        let context = || StorageError::engine(format!("cannot read `{}`", typed.shown));
+        let context = || StorageError::context(format!("cannot read `{}`", typed.shown));
         let batch = match self {
             Self::Decoded(batch) => Some(batch),
             Self::Encoded {

@@ -1,22 +1,22 @@
 //! Writes Arrow IPC files. They are compressed with LZ4, because all Arrow implementations support it.
 
-use crate::encode::block::{Blocks, Pieces, join};
+use crate::encode::block::{BlockBuffer, BlockColumns, join};
 use crate::encode::columns::schema_of;
-use crate::encode::{EncodeError, Encoded, Encoder, Output};
+use crate::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput};
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{FieldRef, SchemaRef};
 use arrow::ipc::CompressionType;
 use arrow::ipc::writer::{FileWriter, IpcWriteOptions};
 
 pub(crate) struct ArrowEncoder {
-    writer: FileWriter<Output>,
+    writer: FileWriter<HashingOutput>,
     schema: SchemaRef,
-    blocks: Blocks,
+    blocks: BlockBuffer,
 }
 
 impl ArrowEncoder {
     pub(crate) fn new(
-        output: Output,
+        output: HashingOutput,
         fields: &[FieldRef],
         metadata: &[(String, String)],
     ) -> Result<Self, EncodeError> {
@@ -27,11 +27,11 @@ impl ArrowEncoder {
         Ok(Self {
             writer,
             schema,
-            blocks: Blocks::new(fields.len()),
+            blocks: BlockBuffer::new(fields.len()),
         })
     }
 
-    fn encode(&mut self, block: &Pieces) -> Result<(), EncodeError> {
+    fn encode(&mut self, block: &BlockColumns) -> Result<(), EncodeError> {
         let columns = block
             .iter()
             .zip(self.schema.fields())
@@ -44,7 +44,7 @@ impl ArrowEncoder {
     }
 }
 
-impl Encoder for ArrowEncoder {
+impl FileEncoder for ArrowEncoder {
     fn write(&mut self, columns: Vec<ArrayRef>, rows: usize) -> Result<(), EncodeError> {
         for (block, _) in self.blocks.push(&columns, rows) {
             self.encode(&block)?;
@@ -52,7 +52,7 @@ impl Encoder for ArrowEncoder {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Encoded, EncodeError> {
+    fn finish(mut self: Box<Self>) -> Result<EncodedFile, EncodeError> {
         if let Some((block, _)) = self.blocks.rest() {
             self.encode(&block)?;
         }

@@ -2,9 +2,9 @@
 //!
 //! The first records of a file determine its drift before the run. This finds the keys that occur later.
 
-use crate::text::Refusal;
+use crate::text::RecordRejection;
 use runi_io::redaction::HIDDEN;
-use runi_io::source::Drift;
+use runi_io::source::SchemaDrift;
 use runi_io::source::drift::MAX_NAMED;
 use runi_model::contract::{Contract, OnFail};
 use runi_model::ir::METADATA;
@@ -48,7 +48,7 @@ impl ExtraKeys {
     pub(crate) fn report<'k>(
         &self,
         keys: impl Iterator<Item = Cow<'k, [u8]>>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RecordRejection> {
         let mut keys = keys
             .filter(|key| !METADATA.iter().any(|name| name.as_bytes() == &**key))
             .peekable();
@@ -62,9 +62,9 @@ impl ExtraKeys {
         };
         if !self.is_allowed {
             let column = keys.next().map(shown).unwrap_or_default();
-            return Err(Refusal::Drift {
+            return Err(RecordRejection::Drift {
                 contract: self.contract.clone(),
-                drift: Drift::Extra { column },
+                drift: SchemaDrift::Extra { column },
             });
         }
 
@@ -77,11 +77,11 @@ impl ExtraKeys {
         Ok(())
     }
 
-    pub(crate) fn drift(&self) -> Vec<Drift> {
+    pub(crate) fn drift(&self) -> Vec<SchemaDrift> {
         runi_model::lock(&self.found)
             .iter()
             .take(MAX_NAMED)
-            .map(|column| Drift::Extra {
+            .map(|column| SchemaDrift::Extra {
                 column: column.clone(),
             })
             .collect()

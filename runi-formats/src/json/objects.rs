@@ -3,13 +3,13 @@
 use super::extra::ExtraKeys;
 use super::read::{differences, infer, keys_of, sample};
 use super::records::JsonFormat;
-use crate::text::{Head, TextFormat};
+use crate::text::{FileHead, TextFormat};
 use arrow::datatypes::{DataType, SchemaRef};
 use runi_io::StorageError;
-use runi_io::source::{Drift, SourceSpec, contract_schema, drift};
+use runi_io::source::{SchemaDrift, SourceSpec, contract_schema, drift};
 use std::sync::Arc;
 
-type Opened = (SchemaRef, Arc<dyn TextFormat>, Vec<Drift>);
+type OpenedJson = (SchemaRef, Arc<dyn TextFormat>, Vec<SchemaDrift>);
 
 /// The schema, the format and the drift of objects that start with `head`. The fields in `elsewhere` do not come from the objects.
 ///
@@ -17,9 +17,9 @@ type Opened = (SchemaRef, Arc<dyn TextFormat>, Vec<Drift>);
 /// When the contract does not allow the drift.
 pub fn open(
     spec: &SourceSpec<'_>,
-    head: &Head,
+    head: &FileHead,
     elsewhere: &[&str],
-) -> Result<Opened, StorageError> {
+) -> Result<OpenedJson, StorageError> {
     let mut seen = sample(head);
     elsewhere
         .iter()

@@ -5,17 +5,17 @@
 //! order of the keys does not matter. The same records decide whether a field comes from the name of a directory.
 
 use super::extra::ExtraKeys;
-use super::records::{JsonFormat, Key, Keys};
+use super::records::{JsonFormat, JsonKey, JsonKeys};
 use crate::convert::parse;
 use crate::path_columns;
-use crate::text::{Framing, Head, TextFile, TextReader, head};
+use crate::text::{FileHead, Framing, TextFile, TextReader, head};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use runi_io::StorageError;
-use runi_io::cell::{Cell, Kind};
-use runi_io::json::Scanner;
+use runi_io::cell::{CellKind, CellSpan};
+use runi_io::json::JsonScanner;
 use runi_io::redaction::HIDDEN;
 use runi_io::source::{
-    DataFile, Drift, Names, OpenSource, ReadOptions, SourceSpec, contract_schema, drift,
+    DataFile, NameIndex, OpenSource, ReadOptions, SchemaDrift, SourceSpec, contract_schema, drift,
 };
 use runi_model::contract::Contract;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(crate) fn open(
     let several = files.len() > 1;
     let known = spec.contract.map(keys_of);
     let mut drifts = Vec::new();
-    let mut seen = Sample::default();
+    let mut seen = KeySample::default();
     let mut needed = Vec::new();
 
     for file in files {
@@ -78,7 +78,10 @@ pub(crate) fn open(
 }
 
 /// The file with the root of its records, if it is not JSON lines, and the first records.
-fn first_records(spec: &SourceSpec<'_>, file: DataFile) -> Result<(DataFile, Head), StorageError> {
+fn first_records(
+    spec: &SourceSpec<'_>,
+    file: DataFile,
+) -> Result<(DataFile, FileHead), StorageError> {
     // The text as it is shows whether the file has another format.
     let text = if file.is_document() {
         file.clone()
@@ -99,7 +102,8 @@ fn first_records(spec: &SourceSpec<'_>, file: DataFile) -> Result<(DataFile, Hea
     let file = match first {
         _ if file.is_document() => file,
         [b'[', ..]
-            if lines.records.len() == 1 || Scanner::new(first, 0, first.len()).whole().is_err() =>
+            if lines.records.len() == 1
+                || JsonScanner::new(first, 0, first.len()).whole().is_err() =>
         {
             file.with_reading(|reading| reading.shape.root = Some(Vec::new()))
         }
@@ -117,16 +121,16 @@ fn first_records(spec: &SourceSpec<'_>, file: DataFile) -> Result<(DataFile, Hea
 
 /// The keys of the first records of a file.
 #[derive(Default)]
-pub(crate) struct Sample {
+pub(crate) struct KeySample {
     /// In order of appearance.
-    pub(crate) keys: Names,
+    pub(crate) keys: NameIndex,
     /// For each key, a type that fits all of its values.
     types: Vec<DataType>,
     /// The number of records that are objects.
     objects: usize,
 }
 
-impl Sample {
+impl KeySample {
     pub(crate) fn add(&mut self, key: &str, ty: DataType) {
         match self.types.get_mut(self.keys.find_or_add(key)) {
             Some(known) => *known = widest(known.clone(), ty),
@@ -135,13 +139,13 @@ impl Sample {
     }
 }
 
-pub(super) fn sample(head: &Head) -> Sample {
-    let mut sample = Sample::default();
+pub(super) fn sample(head: &FileHead) -> KeySample {
+    let mut sample = KeySample::default();
     for span in &head.records {
-        let mut entries: Vec<(Cell, Cell)> = Vec::new();
-        let mut scanner = Scanner::new(&head.data, span.start as usize, span.end as usize);
+        let mut entries: Vec<(CellSpan, CellSpan)> = Vec::new();
+        let mut scanner = JsonScanner::new(&head.data, span.start as usize, span.end as usize);
         if scanner
-            .record(&mut |key: Cell, value: Cell| entries.push((key, value)))
+            .record(&mut |key: CellSpan, value: CellSpan| entries.push((key, value)))
             .is_err()
         {
             continue;
@@ -157,12 +161,12 @@ pub(super) fn sample(head: &Head) -> Sample {
     sample
 }
 
-fn type_of(value: Cell, data: &[u8]) -> DataType {
+fn type_of(value: CellSpan, data: &[u8]) -> DataType {
     match value.kind() {
-        Kind::Null => DataType::Null,
-        Kind::Literal => DataType::Boolean,
-        Kind::Number if parse::integer::<i64>(value.bytes(data)).is_some() => DataType::Int64,
-        Kind::Number => DataType::Float64,
+        CellKind::Null => DataType::Null,
+        CellKind::Literal => DataType::Boolean,
+        CellKind::Number if parse::integer::<i64>(value.bytes(data)).is_some() => DataType::Int64,
+        CellKind::Number => DataType::Float64,
         _ => DataType::Utf8View,
     }
 }
@@ -178,7 +182,7 @@ fn widest(a: DataType, b: DataType) -> DataType {
     }
 }
 
-pub(super) fn infer(seen: &Sample) -> (SchemaRef, Keys) {
+pub(super) fn infer(seen: &KeySample) -> (SchemaRef, JsonKeys) {
     let text_if_null = |ty: &DataType| {
         if *ty == DataType::Null {
             DataType::Utf8View
@@ -192,18 +196,18 @@ pub(super) fn infer(seen: &Sample) -> (SchemaRef, Keys) {
         .zip(&seen.types)
         .map(|(name, ty)| Field::new(name, text_if_null(ty), true))
         .collect();
-    let mut keys = Keys::default();
+    let mut keys = JsonKeys::default();
     seen.keys
         .iter()
         .enumerate()
-        .for_each(|(field, name)| keys.push(name, Key::Field(field)));
+        .for_each(|(field, name)| keys.push(name, JsonKey::Field(field)));
     (Arc::new(Schema::new(fields)), keys)
 }
 
-pub(super) fn keys_of(contract: &Contract) -> Keys {
-    let mut keys = Keys::default();
+pub(super) fn keys_of(contract: &Contract) -> JsonKeys {
+    let mut keys = JsonKeys::default();
     for (index, field) in contract.fields.iter().enumerate() {
-        keys.push(&field.name, Key::Field(index));
+        keys.push(&field.name, JsonKey::Field(index));
     }
     let old_names = drift::old_names(contract);
     for rule in &contract.renamed {
@@ -211,13 +215,17 @@ pub(super) fn keys_of(contract: &Contract) -> Keys {
             .get(rule.from.as_str())
             .filter(|_| keys.names.find(rule.from.as_bytes(), 0).is_none())
         {
-            keys.push(&rule.from, Key::OldName(*field));
+            keys.push(&rule.from, JsonKey::OldName(*field));
         }
     }
     keys
 }
 
-pub(super) fn differences(contract: &Contract, known: &Keys, sample: &Sample) -> Vec<Drift> {
+pub(super) fn differences(
+    contract: &Contract,
+    known: &JsonKeys,
+    sample: &KeySample,
+) -> Vec<SchemaDrift> {
     let mut found = Vec::new();
     let mut extra = Vec::new();
     let mut has_field = vec![false; contract.fields.len()];
@@ -228,10 +236,10 @@ pub(super) fn differences(contract: &Contract, known: &Keys, sample: &Sample) ->
             .find(name.as_bytes(), 0)
             .and_then(|key| known.meanings.get(key))
         {
-            None | Some(Key::Ignored) => extra.push(name.to_owned()),
-            Some(meaning @ (Key::Field(field) | Key::OldName(field))) => {
-                if let Key::OldName(field) = meaning {
-                    found.push(Drift::Renamed {
+            None | Some(JsonKey::Ignored) => extra.push(name.to_owned()),
+            Some(meaning @ (JsonKey::Field(field) | JsonKey::OldName(field))) => {
+                if let JsonKey::OldName(field) = meaning {
+                    found.push(SchemaDrift::Renamed {
                         from: name.to_owned(),
                         to: drift::field_name(contract, *field),
                     });
@@ -256,7 +264,7 @@ pub(super) fn differences(contract: &Contract, known: &Keys, sample: &Sample) ->
             .iter()
             .zip(has_field)
             .filter(|(field, has)| field.is_required() && !has);
-        found.extend(missing.map(|(field, _)| Drift::Missing {
+        found.extend(missing.map(|(field, _)| SchemaDrift::Missing {
             field: field.name.clone(),
             required: true,
         }));

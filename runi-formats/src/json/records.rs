@@ -1,17 +1,17 @@
 //! Maps the entries of a JSON object to the fields of the schema.
 
 use super::extra::ExtraKeys;
-use crate::text::{Marks, Refusal, Span, TextFormat};
-use runi_io::cell::{Cell, Kind};
-use runi_io::json::{Entries, Scanner};
+use crate::text::{RecordRejection, RecordSpan, SpecialBytes, TextFormat};
+use runi_io::cell::{CellKind, CellSpan};
+use runi_io::json::{EntryVisitor, JsonScanner};
 use runi_io::rows::RawCell;
-use runi_io::source::{Drift, Names};
+use runi_io::source::{NameIndex, SchemaDrift};
 use std::collections::HashMap;
 use std::sync::Arc;
 
 /// What a key of a JSON object means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Key {
+pub(crate) enum JsonKey {
     /// The name of the field with this index.
     Field(usize),
     /// An old name of a field. It is only used for objects without the current name.
@@ -22,15 +22,15 @@ pub(crate) enum Key {
 
 /// The keys of a source. The fields come first, in the order of the schema.
 #[derive(Debug, Default)]
-pub(crate) struct Keys {
-    pub(crate) names: Names,
-    pub(crate) meanings: Vec<Key>,
+pub(crate) struct JsonKeys {
+    pub(crate) names: NameIndex,
+    pub(crate) meanings: Vec<JsonKey>,
     /// The names in JSON. `None` if they need escapes.
     quoted: Vec<Option<Vec<u8>>>,
 }
 
-impl Keys {
-    pub(crate) fn push(&mut self, name: &str, meaning: Key) {
+impl JsonKeys {
+    pub(crate) fn push(&mut self, name: &str, meaning: JsonKey) {
         let quoted = serde_json::to_vec(name)
             .ok()
             .filter(|quoted| quoted.len() == name.len() + 2);
@@ -40,21 +40,21 @@ impl Keys {
     }
 
     /// Adds the unknown keys among `seen`, whose drift is already reported.
-    pub(crate) fn ignore_others(&mut self, seen: &Names) {
+    pub(crate) fn ignore_others(&mut self, seen: &NameIndex) {
         let others: Vec<&str> = seen
             .iter()
             .filter(|key| self.names.find(key.as_bytes(), 0).is_none())
             .collect();
         others
             .into_iter()
-            .for_each(|key| self.push(key, Key::Ignored));
+            .for_each(|key| self.push(key, JsonKey::Ignored));
     }
 }
 
 /// The format of one file.
 #[derive(Debug)]
 pub(crate) struct JsonFormat {
-    keys: Arc<Keys>,
+    keys: Arc<JsonKeys>,
     /// The number of fields in the schema.
     width: usize,
     /// `None` without a contract.
@@ -62,33 +62,33 @@ pub(crate) struct JsonFormat {
 }
 
 impl JsonFormat {
-    pub(crate) fn new(keys: Arc<Keys>, width: usize, extra: Option<ExtraKeys>) -> Self {
+    pub(crate) fn new(keys: Arc<JsonKeys>, width: usize, extra: Option<ExtraKeys>) -> Self {
         Self { keys, width, extra }
     }
 }
 
 /// Stores the values of one object in a row.
-struct Row<'a> {
+struct JsonRowWriter<'a> {
     data: &'a [u8],
-    keys: &'a Keys,
+    keys: &'a JsonKeys,
     /// The key that is probably next, because most objects of a file have the same order.
     next: usize,
-    cells: &'a mut [Cell],
-    seen: Seen,
+    cells: &'a mut [CellSpan],
+    seen: SeenKeys,
     /// A duplicate key. The record is malformed, because either value could be the right one.
     duplicate: Option<usize>,
     /// The keys that are not in `keys`.
-    unknown: Vec<Cell>,
+    unknown: Vec<CellSpan>,
 }
 
 /// One bit for each key. Only objects of contracts with more than 128 keys need an allocation.
 #[derive(Default)]
-struct Seen {
+struct SeenKeys {
     first: u128,
     others: Vec<u64>,
 }
 
-impl Seen {
+impl SeenKeys {
     #[inline]
     fn contains(&self, key: usize) -> bool {
         match key {
@@ -115,14 +115,14 @@ impl Seen {
     }
 }
 
-impl Entries for Row<'_> {
+impl EntryVisitor for JsonRowWriter<'_> {
     #[inline]
     fn next_key(&self) -> Option<&[u8]> {
         self.keys.quoted.get(self.next)?.as_deref()
     }
 
     #[inline]
-    fn entry(&mut self, key: Cell, value: Cell) {
+    fn entry(&mut self, key: CellSpan, value: CellSpan) {
         let found = self.keys.names.find(&key.value(self.data, b'"'), self.next);
         let Some((index, meaning)) =
             found.and_then(|index| Some((index, *self.keys.meanings.get(index)?)))
@@ -132,10 +132,10 @@ impl Entries for Row<'_> {
         };
         self.next = index + 1;
         let field = match meaning {
-            Key::Field(field) => field,
+            JsonKey::Field(field) => field,
             // The index of a field is also that of its current name.
-            Key::OldName(field) if !self.seen.contains(field) => field,
-            Key::OldName(_) | Key::Ignored => return,
+            JsonKey::OldName(field) if !self.seen.contains(field) => field,
+            JsonKey::OldName(_) | JsonKey::Ignored => return,
         };
         if self.seen.contains(index) {
             self.duplicate.get_or_insert(index);
@@ -151,27 +151,27 @@ impl TextFormat for JsonFormat {
     fn split(
         &self,
         data: &[u8],
-        span: Span,
-        _: Marks,
-        cells: &mut Vec<Cell>,
-    ) -> Result<(), Refusal> {
+        span: RecordSpan,
+        _: SpecialBytes,
+        cells: &mut Vec<CellSpan>,
+    ) -> Result<(), RecordRejection> {
         let base = cells.len();
-        cells.resize(base + self.width, Cell::NULL);
-        let mut row = Row {
+        cells.resize(base + self.width, CellSpan::NULL);
+        let mut row = JsonRowWriter {
             data,
             keys: &self.keys,
             next: 0,
             cells: cells.get_mut(base..).unwrap_or_default(),
-            seen: Seen::default(),
+            seen: SeenKeys::default(),
             duplicate: None,
             unknown: Vec::new(),
         };
 
-        Scanner::new(data, span.start as usize, span.end as usize).record(&mut row)?;
+        JsonScanner::new(data, span.start as usize, span.end as usize).record(&mut row)?;
         if let Some(index) = row.duplicate {
-            let is_field = !matches!(self.keys.meanings.get(index), Some(Key::Ignored) | None);
+            let is_field = !matches!(self.keys.meanings.get(index), Some(JsonKey::Ignored) | None);
             let may_show = is_field || !self.extra.as_ref().is_some_and(ExtraKeys::hides_names);
-            return Err(Refusal::Malformed(match may_show {
+            return Err(RecordRejection::Malformed(match may_show {
                 true => format!("has the key `{}` twice", self.keys.names.get(index)),
                 false => "has a key twice".to_owned(),
             }));
@@ -190,20 +190,25 @@ impl TextFormat for JsonFormat {
         let mut cells: Vec<RawCell> = Vec::new();
         let mut positions: HashMap<String, usize> = HashMap::new();
         // This cannot fail, because its batch has already scanned the record.
-        let _ = Scanner::new(record, 0, record.len()).record(&mut |key: Cell, value: Cell| {
-            let column = key.text(record, b'"').unwrap_or_default();
-            let json = matches!(value.kind(), Kind::Number | Kind::Literal | Kind::Nested);
-            let cell = RawCell {
-                column: column.clone(),
-                text: value.text(record, b'"'),
-                json,
-            };
-            let position = *positions.entry(column).or_insert(cells.len());
-            match cells.get_mut(position) {
-                Some(earlier) => *earlier = cell,
-                None => cells.push(cell),
-            }
-        });
+        let _ = JsonScanner::new(record, 0, record.len()).record(
+            &mut |key: CellSpan, value: CellSpan| {
+                let column = key.text(record, b'"').unwrap_or_default();
+                let json = matches!(
+                    value.kind(),
+                    CellKind::Number | CellKind::Literal | CellKind::Nested
+                );
+                let cell = RawCell {
+                    column: column.clone(),
+                    text: value.text(record, b'"'),
+                    json,
+                };
+                let position = *positions.entry(column).or_insert(cells.len());
+                match cells.get_mut(position) {
+                    Some(earlier) => *earlier = cell,
+                    None => cells.push(cell),
+                }
+            },
+        );
         cells
     }
 
@@ -216,7 +221,7 @@ impl TextFormat for JsonFormat {
         true
     }
 
-    fn late_drift(&self) -> Vec<Drift> {
+    fn late_drift(&self) -> Vec<SchemaDrift> {
         self.extra
             .as_ref()
             .map(ExtraKeys::drift)

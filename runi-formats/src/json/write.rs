@@ -2,7 +2,7 @@
 
 use crate::encode::columns::schema_of;
 use crate::encode::output::CompressedOutput;
-use crate::encode::{EncodeError, Encoded, Encoder, for_text};
+use crate::encode::{EncodeError, EncodedFile, FileEncoder, for_text};
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{FieldRef, SchemaRef};
 use arrow::json::WriterBuilder;
@@ -26,7 +26,7 @@ impl JsonEncoder {
     }
 }
 
-impl Encoder for JsonEncoder {
+impl FileEncoder for JsonEncoder {
     fn write(&mut self, columns: Vec<ArrayRef>, _rows: usize) -> Result<(), EncodeError> {
         let columns = columns
             .into_iter()
@@ -38,7 +38,7 @@ impl Encoder for JsonEncoder {
         )?)?)
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Encoded, EncodeError> {
+    fn finish(mut self: Box<Self>) -> Result<EncodedFile, EncodeError> {
         self.writer.finish()?;
         Ok(self.writer.into_inner().finish()?)
     }

@@ -14,17 +14,17 @@ const GROUPS: usize = 32;
 const MIN_BYTES: i64 = 64 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Settings {
+struct ColumnEncoding {
     dictionary: bool,
     compression: bool,
 }
 
-const DEFAULT: Settings = Settings {
+const DEFAULT: ColumnEncoding = ColumnEncoding {
     dictionary: true,
     compression: true,
 };
 
-pub(crate) struct ColumnSettings(Vec<(ColumnPath, Settings)>);
+pub(crate) struct ColumnSettings(Vec<(ColumnPath, ColumnEncoding)>);
 
 impl ColumnSettings {
     pub(crate) fn new(schema: &SchemaDescriptor) -> Self {
@@ -44,12 +44,12 @@ impl ColumnSettings {
             let better = if next.is_multiple_of(GROUPS) {
                 DEFAULT
             } else if has_full_dictionary(chunk) {
-                Settings {
+                ColumnEncoding {
                     dictionary: false,
                     ..*settings
                 }
             } else if is_incompressible(chunk) {
-                Settings {
+                ColumnEncoding {
                     compression: false,
                     ..*settings
                 }

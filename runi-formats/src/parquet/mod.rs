@@ -9,6 +9,6 @@ mod statistics;
 mod write;
 
 pub use deleted_rows::DeletedRows;
-pub use read::{ParquetFile, ParquetReader, TableName, footer};
+pub use read::{ParquetFile, ParquetReader, VersionedTableName, read_footer};
 pub use statistics::column_statistics;
 pub use write::ParquetEncoder;

@@ -4,7 +4,7 @@ use super::deleted_rows::DeletedRows;
 use super::int96;
 use super::row_group::RowGroup;
 use crate::detect::explain_file;
-use crate::typed::{Columns, Layout, TypedFile, guarded, input_file};
+use crate::typed::{BatchLayout, TypedColumns, TypedFile, guarded, input_file};
 use arrow::datatypes::{DataType, Field, Schema};
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::errors::ParquetError;
@@ -14,7 +14,7 @@ use parquet::file::reader::{ChunkReader, Length};
 use runi_io::StorageError;
 use runi_io::digests::digest;
 use runi_io::source::{
-    DataFile, InputFile, OpenFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec,
+    DataFile, InputFile, OpenFile, OpenSource, ReadOptions, SourcePiece, SourceReader, SourceSpec,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,10 +31,10 @@ pub(crate) fn open(
     files: Vec<DataFile>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
-    let mut columns = Columns::new(spec, &files);
+    let mut columns = TypedColumns::new(spec, &files);
     let mut opened = Vec::with_capacity(files.len());
     for file in files {
-        let metadata = footer(spec, &file)?;
+        let metadata = read_footer(spec, &file)?;
         if let Some(layout) = columns.add(&file, metadata.schema())? {
             opened.push(ParquetFile::new(spec, file, metadata, layout));
         }
@@ -50,7 +50,10 @@ pub(crate) fn open(
 }
 
 /// Reads the footer of a file. Text and binary columns become Arrow views, because the engine uses them everywhere.
-pub fn footer(spec: &SourceSpec<'_>, file: &DataFile) -> Result<ArrowReaderMetadata, StorageError> {
+pub fn read_footer(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+) -> Result<ArrowReaderMetadata, StorageError> {
     let open = file.open()?;
     let bad = |error: ParquetError| {
         let problem = match spec.key {
@@ -184,7 +187,7 @@ impl ParquetFile {
         spec: &SourceSpec<'_>,
         file: DataFile,
         metadata: ArrowReaderMetadata,
-        layout: Layout,
+        layout: BatchLayout,
     ) -> Self {
         let typed = Arc::new(TypedFile {
             source: spec.name.into(),
@@ -222,7 +225,7 @@ impl ParquetFile {
 }
 
 /// A piece that no worker has taken yet.
-struct Waiting {
+struct PendingPiece {
     group: Arc<RowGroup>,
     batch: usize,
     /// The number of its first row in the file, from 1.
@@ -232,24 +235,28 @@ struct Waiting {
 }
 
 pub struct ParquetReader {
-    pieces: Vec<Waiting>,
+    pieces: Vec<PendingPiece>,
     files: Vec<Arc<ParquetFile>>,
     next: AtomicUsize,
     /// Set for a Delta table, which is logged as one input.
-    table: Option<TableName>,
+    table: Option<VersionedTableName>,
     bytes: u64,
     pub rows: u64,
 }
 
 #[derive(Debug)]
-pub struct TableName {
+pub struct VersionedTableName {
     /// The path for messages.
     pub shown: String,
     pub version: u64,
 }
 
 impl ParquetReader {
-    pub fn new(files: Vec<ParquetFile>, batch_rows: usize, table: Option<TableName>) -> Self {
+    pub fn new(
+        files: Vec<ParquetFile>,
+        batch_rows: usize,
+        table: Option<VersionedTableName>,
+    ) -> Self {
         let files: Vec<Arc<ParquetFile>> = files.into_iter().map(Arc::new).collect();
         let (mut pieces, mut before) = (Vec::new(), 0);
         for file in &files {
@@ -268,7 +275,7 @@ impl ParquetReader {
                 start = stored.end;
                 let group = Arc::new(RowGroup::new(file, index, stored, most));
                 for batch in 0..group.batches() {
-                    pieces.push(Waiting {
+                    pieces.push(PendingPiece {
                         group: Arc::clone(&group),
                         batch,
                         number,
@@ -293,9 +300,9 @@ impl ParquetReader {
 }
 
 impl SourceReader for ParquetReader {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         let seq = self.next.fetch_add(1, Ordering::Relaxed);
-        let Some(Waiting {
+        let Some(PendingPiece {
             group,
             batch,
             number,
@@ -316,7 +323,7 @@ impl SourceReader for ParquetReader {
             .iter()
             .map(|file| file.input())
             .collect::<Result<Vec<_>, _>>()?;
-        let Some(TableName { shown, version }) = &self.table else {
+        let Some(VersionedTableName { shown, version }) = &self.table else {
             return Ok(files);
         };
 

@@ -32,12 +32,12 @@ pub(crate) struct RowGroup {
     /// The number of those that are not deleted.
     rows: usize,
     batch_rows: usize,
-    columns: Vec<Mutex<Column>>,
+    columns: Vec<Mutex<RowGroupColumn>>,
 }
 
 /// The reader of a column. It is open from the first batch to the last one.
 #[derive(Default)]
-struct Column {
+struct RowGroupColumn {
     reader: Option<ParquetRecordBatchReader>,
     /// The number of the next batch.
     next: usize,
@@ -110,7 +110,7 @@ impl RowGroup {
 
     fn read_column(
         &self,
-        column: &mut Column,
+        column: &mut RowGroupColumn,
         root: usize,
         batch: usize,
     ) -> Result<(FieldRef, ArrayRef), StorageError> {
@@ -183,7 +183,7 @@ impl RowGroup {
     }
 
     fn failed(&self, message: &str) -> StorageError {
-        StorageError::Engine {
+        StorageError::Other {
             context: format!("cannot read `{}`", self.file.typed.shown),
             message: message.to_owned(),
         }

@@ -1,9 +1,9 @@
 //! Writes Parquet files. The columns are encoded in parallel.
 
 use super::column_settings::ColumnSettings;
-use crate::encode::block::{Blocks, Pieces, join};
+use crate::encode::block::{BlockBuffer, BlockColumns, join};
 use crate::encode::columns::schema_of;
-use crate::encode::{EncodeError, Encoded, Encoder, Output};
+use crate::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput};
 use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use parquet::arrow::ArrowSchemaConverter;
@@ -31,12 +31,12 @@ const GROUP_BYTES: usize = 24 * 1024 * 1024;
 const CREATED_BY: &str = "runi";
 
 pub struct ParquetEncoder {
-    writer: SerializedFileWriter<Output>,
+    writer: SerializedFileWriter<HashingOutput>,
     factory: ArrowRowGroupWriterFactory,
     /// `None` if the file is encrypted: new settings need another writer, whose columns do not belong to this file.
     settings: Option<ColumnSettings>,
     schema: SchemaRef,
-    blocks: Blocks,
+    blocks: BlockBuffer,
     /// The current row group: for each column, the writers of its Parquet columns.
     group: Vec<Vec<ArrowColumnWriter>>,
     group_rows: usize,
@@ -45,7 +45,7 @@ pub struct ParquetEncoder {
 
 impl ParquetEncoder {
     pub fn new(
-        output: Output,
+        output: HashingOutput,
         fields: &[FieldRef],
         metadata: &[(String, String)],
         key: Option<&FileKey>,
@@ -71,7 +71,7 @@ impl ParquetEncoder {
             factory,
             settings,
             schema,
-            blocks: Blocks::new(fields.len()),
+            blocks: BlockBuffer::new(fields.len()),
             group: Vec::new(),
             group_rows: 0,
             groups: 0,
@@ -88,7 +88,7 @@ impl ParquetEncoder {
     }
 
     /// Encodes a block, with one task for each column.
-    fn encode(&mut self, block: Pieces, rows: usize) -> Result<(), EncodeError> {
+    fn encode(&mut self, block: BlockColumns, rows: usize) -> Result<(), EncodeError> {
         if self.group.is_empty() {
             let mut leaves = self.factory.create_column_writers(self.groups)?.into_iter();
             self.group = self
@@ -162,7 +162,7 @@ impl ParquetEncoder {
     }
 }
 
-impl Encoder for ParquetEncoder {
+impl FileEncoder for ParquetEncoder {
     fn accepts_views(&self) -> bool {
         true
     }
@@ -174,7 +174,7 @@ impl Encoder for ParquetEncoder {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Encoded, EncodeError> {
+    fn finish(mut self: Box<Self>) -> Result<EncodedFile, EncodeError> {
         if let Some((block, rows)) = self.blocks.rest() {
             self.encode(block, rows)?;
         }

@@ -4,5 +4,5 @@ pub(crate) mod read;
 pub(crate) mod value;
 pub(crate) mod write;
 
-pub use read::Columns;
-pub use value::Encoding;
+pub use read::CopyColumns;
+pub use value::CopyEncoding;

@@ -1,31 +1,36 @@
 //! Reads rows in the binary format of PostgreSQL's `copy`: the number of values, and the length and the bytes of each.
 //!
-//! Most values are texts, as in a CSV file. Those of some types are not, because this is faster for both sides ([`Encoding`]).
+//! Most values are texts, as in a CSV file. Those of some types are not, because this is faster for both sides ([`CopyEncoding`]).
 
-use super::value::Encoding;
+use super::value::CopyEncoding;
 use crate::path_columns::PathValues;
-use crate::text::{Framing, Marks, Refusal, Span, TextFile, TextFormat, TextReader, text_schema};
+use crate::text::{
+    Framing, RecordRejection, RecordSpan, SpecialBytes, TextFile, TextFormat, TextReader,
+    text_schema,
+};
 use arrow::datatypes::{DataType, SchemaRef};
 use runi_io::StorageError;
-use runi_io::cell::{Cell, Kind};
+use runi_io::cell::{CellKind, CellSpan};
 use runi_io::rows::RawCell;
 use runi_io::source::drift::{self, ColumnMatch};
-use runi_io::source::{DataFile, Drift, OpenSource, ReadOptions, SourceSpec, contract_schema};
+use runi_io::source::{
+    DataFile, OpenSource, ReadOptions, SchemaDrift, SourceSpec, contract_schema,
+};
 use std::ops::Range;
 
 /// The columns of a table, compared with the contract.
-pub struct Columns {
+pub struct CopyColumns {
     names: Vec<String>,
     schema: SchemaRef,
     /// The field of each column. `None` if nobody needs it.
     targets: Vec<Option<usize>>,
-    drift: Vec<Drift>,
+    drift: Vec<SchemaDrift>,
     names_are_data: bool,
     /// Whether the database keeps all keys of the contract unique.
     pub has_unique_keys: bool,
 }
 
-impl Columns {
+impl CopyColumns {
     /// # Errors
     /// When the contract does not allow the drift.
     pub fn new(spec: &SourceSpec<'_>, names: Vec<String>) -> Result<Self, StorageError> {
@@ -65,13 +70,13 @@ impl Columns {
     pub fn open(
         self,
         spec: &SourceSpec<'_>,
-        encodings: Vec<Encoding>,
+        encodings: Vec<CopyEncoding>,
         file: DataFile,
         options: &ReadOptions,
     ) -> OpenSource {
         let columns = self.names.into_iter().zip(encodings).zip(self.targets);
         let columns = columns
-            .map(|((name, encoding), target)| Column {
+            .map(|((name, encoding), target)| CopyColumn {
                 name,
                 encoding,
                 target,
@@ -104,15 +109,15 @@ impl Columns {
 }
 
 #[derive(Debug)]
-struct Column {
+struct CopyColumn {
     name: String,
-    encoding: Encoding,
+    encoding: CopyEncoding,
     target: Option<usize>,
 }
 
 #[derive(Debug)]
 struct TableRows {
-    columns: Vec<Column>,
+    columns: Vec<CopyColumn>,
     names_are_data: bool,
     /// The number of fields in the schema.
     width: usize,
@@ -136,7 +141,7 @@ pub(crate) fn row_end(data: &[u8], mut at: usize) -> Option<usize> {
 }
 
 /// The positions of the values of a row. `None` is null.
-fn values(data: &[u8], span: Span) -> impl Iterator<Item = Option<Range<usize>>> {
+fn values(data: &[u8], span: RecordSpan) -> impl Iterator<Item = Option<Range<usize>>> {
     let (mut at, data) = (
         span.start as usize + 2,
         data.get(..span.end as usize).unwrap_or(data),
@@ -153,25 +158,29 @@ impl TextFormat for TableRows {
     fn split(
         &self,
         data: &[u8],
-        span: Span,
-        _: Marks,
-        cells: &mut Vec<Cell>,
-    ) -> Result<(), Refusal> {
+        span: RecordSpan,
+        _: SpecialBytes,
+        cells: &mut Vec<CellSpan>,
+    ) -> Result<(), RecordRejection> {
         let base = cells.len();
-        cells.resize(base + self.width, Cell::NULL);
+        cells.resize(base + self.width, CellSpan::NULL);
         let row = cells.get_mut(base..).unwrap_or_default();
 
         for (value, column) in values(data, span).zip(&self.columns) {
             let Some(value) = value else { continue };
-            let is_text = column.encoding == Encoding::Text;
+            let is_text = column.encoding == CopyEncoding::Text;
             // A database without an encoding can contain any bytes.
             if is_text && std::str::from_utf8(data.get(value.clone()).unwrap_or_default()).is_err()
             {
                 return Err("is not UTF-8".to_owned().into());
             }
             if let Some(slot) = column.target.and_then(|target| row.get_mut(target)) {
-                *slot = Cell::new(
-                    if is_text { Kind::Quoted } else { Kind::Binary },
+                *slot = CellSpan::new(
+                    if is_text {
+                        CellKind::Quoted
+                    } else {
+                        CellKind::Binary
+                    },
                     value.start,
                     value.end,
                 );
@@ -184,12 +193,12 @@ impl TextFormat for TableRows {
     fn raw(&self, record: &[u8]) -> Vec<RawCell> {
         let values = values(
             record,
-            Span {
+            RecordSpan {
                 start: 0,
                 end: record.len() as u32,
             },
         );
-        let cell = |(value, column): (Option<Range<usize>>, &Column)| {
+        let cell = |(value, column): (Option<Range<usize>>, &CopyColumn)| {
             let text =
                 value.map(|value| column.encoding.text(record.get(value).unwrap_or_default()));
             RawCell {

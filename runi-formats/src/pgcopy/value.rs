@@ -1,21 +1,21 @@
 //! Values that PostgreSQL does not send as text.
 
 use crate::convert::parse::{self, NANOS, POWERS, fits};
-use crate::convert::{Cells, ParsedColumn, RowBits, primitive, primitive_of, unsupported};
+use crate::convert::{ColumnCells, ParsedColumn, RowBits, primitive, primitive_of, unsupported};
 use arrow::array::{ArrayRef, ListBuilder, StringBuilder};
 use arrow::datatypes::{
     ArrowTimestampType, DataType, Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type,
     Int64Type, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType,
     TimestampNanosecondType, TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
-use runi_io::cell::Kind;
+use runi_io::cell::CellKind;
 use runi_io::json::{self, JsonText};
 use runi_io::{StorageError, calendar};
 use std::sync::Arc;
 
 /// How the values of a column are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Encoding {
+pub enum CopyEncoding {
     Text,
     Integer,
     Boolean,
@@ -40,7 +40,7 @@ const DAY: i64 = 86_400_000_000;
 
 const NEGATIVE: u16 = 0x4000;
 
-impl Encoding {
+impl CopyEncoding {
     /// Whether its values are converted to a type without their text.
     pub fn fits(self, ty: &DataType) -> bool {
         match self {
@@ -65,7 +65,7 @@ impl Encoding {
             Self::Text | Self::JsonArray => String::from_utf8_lossy(bytes).into_owned(),
             Self::Integer => number().to_string(),
             Self::Boolean => if bytes == [1] { "t" } else { "f" }.to_owned(),
-            Self::Numeric => Numeric::new(bytes).map_or_else(String::new, |number| number.text()),
+            Self::Numeric => PgNumeric::new(bytes).map_or_else(String::new, |number| number.text()),
             Self::Date => match number() {
                 days if days == i64::from(i32::MAX) => "infinity".to_owned(),
                 days if days == i64::from(i32::MIN) => "-infinity".to_owned(),
@@ -96,8 +96,8 @@ impl Encoding {
     }
 }
 
-/// Decodes [`Encoding::JsonArray`]. A multidimensional array is a failure.
-fn json_arrays(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, StorageError> {
+/// Decodes [`CopyEncoding::JsonArray`]. A multidimensional array is a failure.
+fn json_arrays(ty: &DataType, cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
     let mut lists = ListBuilder::new(StringBuilder::new());
     let mut failures = RowBits::new(cells.rows);
     for (row, cell) in cells.iter().enumerate() {
@@ -109,7 +109,7 @@ fn json_arrays(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, Storage
                     .flatten()
                     .all(|text| JsonText::parse(text).is_some())
             });
-        if elements.is_none() && cell.kind() != Kind::Null {
+        if elements.is_none() && cell.kind() != CellKind::Null {
             failures.set(row);
         }
         lists.append_option(elements);
@@ -117,7 +117,7 @@ fn json_arrays(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, Storage
 
     let texts: ArrayRef = Arc::new(lists.finish());
     let (array, _) =
-        json::convert(&texts, ty).map_err(StorageError::engine("cannot build a list column"))?;
+        json::convert(&texts, ty).map_err(StorageError::context("cannot build a list column"))?;
     Ok(ParsedColumn {
         array,
         failures: failures.finish(),
@@ -135,8 +135,8 @@ fn date_text(days: i64, clock: &str) -> String {
 }
 
 /// # Errors
-/// When no [`Encoding`] fits the type.
-pub(crate) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, StorageError> {
+/// When no [`CopyEncoding`] fits the type.
+pub(crate) fn build(ty: &DataType, cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
     Ok(match ty {
         DataType::List(_) => json_arrays(ty, cells)?,
         DataType::Int8 => primitive::<Int8Type>(cells, is_binary, integer),
@@ -154,7 +154,7 @@ pub(crate) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, St
             });
             let array = array
                 .with_precision_and_scale(*precision, *scale)
-                .map_err(StorageError::engine("cannot build a decimal column"))?;
+                .map_err(StorageError::context("cannot build a decimal column"))?;
             ParsedColumn {
                 array: Arc::new(array),
                 failures,
@@ -170,12 +170,12 @@ pub(crate) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, St
     })
 }
 
-fn is_binary(kind: Kind) -> bool {
-    kind == Kind::Binary
+fn is_binary(kind: CellKind) -> bool {
+    kind == CellKind::Binary
 }
 
 fn timestamps<T: ArrowTimestampType>(
-    cells: &Cells<'_>,
+    cells: &ColumnCells<'_>,
     zone: &Option<Arc<str>>,
     per_second: i64,
 ) -> ParsedColumn {
@@ -228,14 +228,14 @@ fn timestamp(bytes: &[u8], per_second: i64) -> Option<i64> {
 /// The unscaled value. `None` if the type would round it.
 #[inline]
 fn decimal(bytes: &[u8], precision: u8, scale: i8) -> Option<i128> {
-    let number = Numeric::new(bytes)?;
+    let number = PgNumeric::new(bytes)?;
     number
         .small(precision, scale)
         .or_else(|| parse::decimal(number.text().as_bytes(), precision, scale))
 }
 
 /// A decimal number whose digits have the base 10,000.
-struct Numeric<'a> {
+struct PgNumeric<'a> {
     /// The exponent of the first digit.
     weight: i32,
     sign: u16,
@@ -244,7 +244,7 @@ struct Numeric<'a> {
     digits: &'a [[u8; 2]],
 }
 
-impl<'a> Numeric<'a> {
+impl<'a> PgNumeric<'a> {
     #[inline]
     fn new(bytes: &'a [u8]) -> Option<Self> {
         let ([_, weight, sign, scale, digits @ ..], []) = bytes.as_chunks() else {

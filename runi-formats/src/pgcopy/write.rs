@@ -1,6 +1,6 @@
 //! Writes rows in the binary format of PostgreSQL's `copy`, which the server reads in half the time of CSV.
 
-use crate::encode::{EncodeError, Encoded, Encoder, Output};
+use crate::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput};
 use arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Float32Array, Float64Array, Int16Array,
     Int32Array, Int64Array, StringViewArray,
@@ -41,14 +41,14 @@ const EPOCH: i32 = 10_957;
 const DAY: i64 = 86_400_000_000;
 
 pub(crate) struct RowEncoder {
-    output: Output,
+    output: HashingOutput,
     fields: Vec<FieldRef>,
     buffer: Vec<u8>,
 }
 
 impl RowEncoder {
     /// The fields are those of [`postgres_fields`](crate::encode::columns::postgres_fields).
-    pub(crate) fn new(output: Output, fields: &[FieldRef]) -> Self {
+    pub(crate) fn new(output: HashingOutput, fields: &[FieldRef]) -> Self {
         let mut buffer = Vec::with_capacity(CHUNK * 2);
         buffer.extend_from_slice(HEADER);
         Self {
@@ -65,7 +65,7 @@ impl RowEncoder {
     }
 }
 
-impl Encoder for RowEncoder {
+impl FileEncoder for RowEncoder {
     fn accepts_views(&self) -> bool {
         true
     }
@@ -78,7 +78,7 @@ impl Encoder for RowEncoder {
         let mut values = fields
             .iter()
             .zip(&columns)
-            .map(|(field, column)| Values::new(field, column, &json))
+            .map(|(field, column)| CopyValues::new(field, column, &json))
             .collect::<Result<Vec<_>, _>>()?;
         let nulls: Vec<_> = columns
             .iter()
@@ -105,7 +105,7 @@ impl Encoder for RowEncoder {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Encoded, EncodeError> {
+    fn finish(mut self: Box<Self>) -> Result<EncodedFile, EncodeError> {
         self.buffer.extend_from_slice(&TRAILER);
         self.flush()?;
         Ok(self.output.finish()?)
@@ -113,7 +113,7 @@ impl Encoder for RowEncoder {
 }
 
 /// The values of a column.
-enum Values<'a> {
+enum CopyValues<'a> {
     Boolean(&'a BooleanArray),
     Int16(&'a Int16Array),
     Int32(&'a Int32Array),
@@ -133,7 +133,7 @@ enum Values<'a> {
     Json(NullableEncoder<'a>),
 }
 
-impl<'a> Values<'a> {
+impl<'a> CopyValues<'a> {
     fn new(
         field: &'a FieldRef,
         column: &'a ArrayRef,

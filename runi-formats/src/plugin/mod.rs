@@ -4,4 +4,4 @@ pub(crate) mod read;
 pub mod rows;
 pub(crate) mod write;
 
-pub use read::{Pages, check_reads, options};
+pub use read::{PluginPages, check_reads, plugin_options};

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use runi_io::StorageError;
 use runi_io::sealed::SealedFile;
 use runi_io::source::{
-    Blob, DataFile, InputFile, OpenSource, Piece, ReadAt, ReadOptions, SourceReader, SourceSpec,
-    content,
+    Blob, DataFile, InputFile, OpenSource, ReadAt, ReadOptions, SourcePiece, SourceReader,
+    SourceSpec, content_digest,
 };
 use runi_model::ir::{Compression, PluginType};
 use runi_plugin::{PluginError, PluginFailure, PluginHost, PluginRequest};
@@ -18,12 +18,12 @@ use std::sync::Arc;
 
 /// The results of some calls.
 #[derive(Debug)]
-pub struct Pages {
+pub struct PluginPages {
     file: Arc<SealedFile>,
     pages: Vec<DataFile>,
 }
 
-impl Pages {
+impl PluginPages {
     pub fn new() -> Result<Self, StorageError> {
         let directory = std::env::temp_dir();
         Ok(Self {
@@ -58,7 +58,7 @@ impl Pages {
                 name,
                 size,
                 Compression::None,
-                Arc::new(Page {
+                Arc::new(PluginPage {
                     file: Arc::clone(&self.file),
                     block,
                 }),
@@ -88,7 +88,7 @@ impl Pages {
             })?,
         };
 
-        let reader = Converted {
+        let reader = PluginPageReader {
             source: spec.name.to_owned(),
             rows: source.reader,
             inputs,
@@ -105,7 +105,7 @@ impl Pages {
         let digests = self
             .pages
             .iter()
-            .map(content)
+            .map(content_digest)
             .collect::<Result<String, _>>()?;
         let bytes = self.pages.iter().map(|page| page.bytes).sum();
         Ok(InputFile {
@@ -142,11 +142,11 @@ pub(crate) fn open_files(
     let (host, name, settings) = (
         PluginHost::new(Arc::clone(&used.plugin)),
         format!("{}.read", used.name),
-        self::options(used, []),
+        self::plugin_options(used, []),
     );
     check_reads(spec, used)?;
 
-    let (mut pages, mut inputs) = (Pages::new()?, Vec::new());
+    let (mut pages, mut inputs) = (PluginPages::new()?, Vec::new());
     for file in files {
         let of_file = |error| match error {
             StorageError::Plugin { error, .. } => StorageError::Plugin {
@@ -194,12 +194,12 @@ pub(crate) fn open_files(
 }
 
 #[derive(Debug)]
-struct Page {
+struct PluginPage {
     file: Arc<SealedFile>,
     block: usize,
 }
 
-impl Blob for Page {
+impl Blob for PluginPage {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
         Ok(Arc::new(Bytes::from(
             self.file.read(self.block)?.unwrap_or_default(),
@@ -212,16 +212,16 @@ impl Blob for Page {
 }
 
 /// Reads the pages, and reports the inputs of the plugin in their place.
-struct Converted {
+struct PluginPageReader {
     source: String,
     rows: Box<dyn SourceReader>,
     inputs: Vec<(InputFile, Option<DataFile>)>,
     /// As long as they exist, a connector gives them to a second pass over the source.
-    _pages: Arc<Pages>,
+    _pages: Arc<PluginPages>,
 }
 
-impl SourceReader for Converted {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+impl SourceReader for PluginPageReader {
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         self.rows.next()
     }
 
@@ -255,7 +255,7 @@ impl SourceReader for Converted {
 }
 
 /// The options of a source or a sink, and those that Runi adds.
-pub fn options(
+pub fn plugin_options(
     used: &PluginType,
     more: impl IntoIterator<Item = (String, String)>,
 ) -> Vec<(String, String)> {

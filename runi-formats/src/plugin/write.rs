@@ -1,9 +1,9 @@
 //! Writes the format of a plugin. It gets all rows at once, so the file does not depend on how they were divided into batches.
 
-use super::read::options;
+use super::read::plugin_options;
 use super::rows;
 use crate::encode::columns::schema_of;
-use crate::encode::{EncodeError, Encoded, Encoder, Output};
+use crate::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput};
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{FieldRef, SchemaRef};
@@ -14,7 +14,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 pub(crate) struct PluginEncoder {
-    output: Output,
+    output: HashingOutput,
     used: PluginType,
     schema: SchemaRef,
     batches: Vec<RecordBatch>,
@@ -22,7 +22,7 @@ pub(crate) struct PluginEncoder {
 }
 
 impl PluginEncoder {
-    pub(crate) fn new(output: Output, fields: &[FieldRef], used: &PluginType) -> Self {
+    pub(crate) fn new(output: HashingOutput, fields: &[FieldRef], used: &PluginType) -> Self {
         Self {
             output,
             used: used.clone(),
@@ -37,7 +37,7 @@ impl PluginEncoder {
     }
 }
 
-impl Encoder for PluginEncoder {
+impl FileEncoder for PluginEncoder {
     fn write(&mut self, columns: Vec<ArrayRef>, _: usize) -> Result<(), EncodeError> {
         self.bytes += columns.iter().map(total_size).sum::<u64>();
         if self.bytes > self.used.plugin.limits.memory {
@@ -52,14 +52,14 @@ impl Encoder for PluginEncoder {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Encoded, EncodeError> {
+    fn finish(mut self: Box<Self>) -> Result<EncodedFile, EncodeError> {
         let input = rows::encode(&concat_batches(
             &self.schema,
             &std::mem::take(&mut self.batches),
         )?)?;
         let call = PluginRequest {
             name: &self.name(),
-            options: &options(&self.used, []),
+            options: &plugin_options(&self.used, []),
             input: &input,
             is_connector: false,
         };

@@ -45,11 +45,11 @@ const MAX_DEPTH: usize = 128;
 /// Longer keys are not on the way to the root.
 const MAX_KEY: usize = 4096;
 
-pub(super) struct Items {
+pub(super) struct JsonItemSplitter {
     root: Vec<String>,
     /// The open arrays and objects on the way to the root.
-    open: Vec<Open>,
-    state: State,
+    open: Vec<OpenContainer>,
+    state: SplitterState,
     /// The current key, with its quotes.
     key: Vec<u8>,
     has_root: bool,
@@ -60,14 +60,14 @@ pub(super) struct Items {
 }
 
 #[derive(Clone, Copy)]
-struct Open {
+struct OpenContainer {
     is_array: bool,
     /// The number of keys of the root that lead here.
     level: usize,
 }
 
 #[derive(Clone, Copy)]
-enum State {
+enum SplitterState {
     /// Before a value, to which `level` keys of the root lead. `None` if it is not on the way.
     Value {
         level: Option<usize>,
@@ -81,12 +81,12 @@ enum State {
     },
     Colon,
     AfterValue,
-    Inside(Inside),
+    Inside(InsideValue),
 }
 
 /// The position in a record, or in a value that is left out.
 #[derive(Clone, Copy, Default)]
-struct Inside {
+struct InsideValue {
     is_record: bool,
     depth: u64,
     in_text: bool,
@@ -95,12 +95,12 @@ struct Inside {
 }
 
 /// Before a document. A file can have several.
-const START: State = State::Value {
+const START: SplitterState = SplitterState::Value {
     level: Some(0),
     may_close: false,
 };
 
-impl Items {
+impl JsonItemSplitter {
     pub(super) fn new(root: Vec<String>) -> Self {
         Self {
             root,
@@ -140,12 +140,16 @@ impl Items {
 
         match self.state {
             _ if !is_last => Ok(()),
-            State::Value { .. } if self.open.is_empty() && (self.has_root || !self.has_values) => {
+            SplitterState::Value { .. }
+                if self.open.is_empty() && (self.has_root || !self.has_values) =>
+            {
                 Ok(())
             }
-            State::Value { .. } if self.open.is_empty() => Err(JsonDocumentError::MissingRoot {
-                root: self.root.join("."),
-            }),
+            SplitterState::Value { .. } if self.open.is_empty() => {
+                Err(JsonDocumentError::MissingRoot {
+                    root: self.root.join("."),
+                })
+            }
             _ => Err(JsonDocumentError::Truncated),
         }
     }
@@ -153,56 +157,58 @@ impl Items {
     fn step(&mut self, byte: u8, out: &mut Vec<u8>) -> Result<(), JsonTokenError> {
         let is_array = self.open.last().is_some_and(|open| open.is_array);
         self.state = match (self.state, byte) {
-            (State::Inside(inside), _) => return self.inside(inside, byte, out),
-            (State::Key { is_escaped }, _) => {
+            (SplitterState::Inside(inside), _) => return self.inside(inside, byte, out),
+            (SplitterState::Key { is_escaped }, _) => {
                 if self.key.len() < MAX_KEY {
                     self.key.push(byte);
                 }
                 if byte == b'"' && !is_escaped {
-                    State::Colon
+                    SplitterState::Colon
                 } else {
-                    State::Key {
+                    SplitterState::Key {
                         is_escaped: byte == b'\\' && !is_escaped,
                     }
                 }
             }
             (state, b' ' | b'\t' | b'\r' | b'\n') => state,
             (
-                State::Value {
+                SplitterState::Value {
                     may_close: true, ..
                 },
                 b']',
             )
-            | (State::BeforeKey { may_close: true }, b'}') => self.close(),
-            (State::Value { .. }, b',' | b':' | b']' | b'}') => {
+            | (SplitterState::BeforeKey { may_close: true }, b'}') => self.close(),
+            (SplitterState::Value { .. }, b',' | b':' | b']' | b'}') => {
                 return Err(JsonTokenError::ExpectedValue);
             }
-            (State::Value { level, .. }, _) => return self.begin(level, byte, out),
-            (State::BeforeKey { .. }, b'"') => {
+            (SplitterState::Value { level, .. }, _) => return self.begin(level, byte, out),
+            (SplitterState::BeforeKey { .. }, b'"') => {
                 self.key = vec![byte];
-                State::Key { is_escaped: false }
+                SplitterState::Key { is_escaped: false }
             }
-            (State::BeforeKey { .. }, _) => return Err(JsonTokenError::ExpectedKey),
-            (State::Colon, b':') => {
+            (SplitterState::BeforeKey { .. }, _) => return Err(JsonTokenError::ExpectedKey),
+            (SplitterState::Colon, b':') => {
                 let key = serde_json::from_slice::<String>(&self.key).ok();
                 let level = self
                     .open
                     .last()
                     .map(|open| open.level)
                     .filter(|level| self.root.get(*level) == key.as_ref());
-                State::Value {
+                SplitterState::Value {
                     level: level.map(|level| level + 1),
                     may_close: false,
                 }
             }
-            (State::Colon, _) => return Err(JsonTokenError::ExpectedColon),
-            (State::AfterValue, b',') if is_array => State::Value {
+            (SplitterState::Colon, _) => return Err(JsonTokenError::ExpectedColon),
+            (SplitterState::AfterValue, b',') if is_array => SplitterState::Value {
                 level: self.open.last().map(|open| open.level),
                 may_close: false,
             },
-            (State::AfterValue, b',') => State::BeforeKey { may_close: false },
-            (State::AfterValue, _) if byte == if is_array { b']' } else { b'}' } => self.close(),
-            (State::AfterValue, _) => {
+            (SplitterState::AfterValue, b',') => SplitterState::BeforeKey { may_close: false },
+            (SplitterState::AfterValue, _) if byte == if is_array { b']' } else { b'}' } => {
+                self.close()
+            }
+            (SplitterState::AfterValue, _) => {
                 return Err(if is_array {
                     JsonTokenError::ExpectedArrayEnd
                 } else {
@@ -214,15 +220,15 @@ impl Items {
         Ok(())
     }
 
-    fn after_value(&self) -> State {
+    fn after_value(&self) -> SplitterState {
         if self.open.is_empty() {
             START
         } else {
-            State::AfterValue
+            SplitterState::AfterValue
         }
     }
 
-    fn close(&mut self) -> State {
+    fn close(&mut self) -> SplitterState {
         self.open.pop();
         self.after_value()
     }
@@ -249,28 +255,28 @@ impl Items {
                 return Err(JsonTokenError::TooDeep);
             }
             (Some(level), b'[') if !is_item => {
-                self.open.push(Open {
+                self.open.push(OpenContainer {
                     is_array: true,
                     level,
                 });
-                self.state = State::Value {
+                self.state = SplitterState::Value {
                     level: Some(level),
                     may_close: true,
                 };
             }
             (Some(level), b'{') if !is_root => {
-                self.open.push(Open {
+                self.open.push(OpenContainer {
                     is_array: false,
                     level,
                 });
-                self.state = State::BeforeKey { may_close: true };
+                self.state = SplitterState::BeforeKey { may_close: true };
             }
             // Many programs write `null` for a list without items.
             _ => {
                 return self.inside(
-                    Inside {
+                    InsideValue {
                         is_record: is_item || is_root && byte != b'n',
-                        ..Inside::default()
+                        ..InsideValue::default()
                     },
                     byte,
                     out,
@@ -283,7 +289,7 @@ impl Items {
 
     fn inside(
         &mut self,
-        mut inside: Inside,
+        mut inside: InsideValue,
         byte: u8,
         out: &mut Vec<u8>,
     ) -> Result<(), JsonTokenError> {
@@ -316,7 +322,7 @@ impl Items {
         self.state = if is_end {
             self.after_value()
         } else {
-            State::Inside(inside)
+            SplitterState::Inside(inside)
         };
         Ok(())
     }

@@ -13,25 +13,25 @@ mod items;
 pub mod notation;
 
 pub use encoding::{DetectedText, detect_text};
-pub use notation::advice;
+pub use notation::notation_hint;
 
 use crate::path_columns::PathValues;
 use chrono::{DateTime, SecondsFormat, Utc};
 use encoding::Transcoder;
-use items::Items;
+use items::JsonItemSplitter;
 use runi_io::StorageError;
 use runi_io::redaction::HIDDEN;
 use runi_io::rows::RawCell;
-use runi_io::source::{DataFile, LineConverter, LineReader, Reading, Stored};
+use runi_io::source::{DataFile, FileReadOptions, LineConverter, LineReader, ReadDecompressed};
 use runi_model::diagnostics::shapes::BAD_DOCUMENT;
-use runi_model::ir::Shape;
+use runi_model::ir::FileOptions;
 use std::sync::Arc;
 
 /// The number of stored bytes that are converted at a time.
 const STEP: usize = 1 << 16;
 
 /// The values of `filename=` and `file_modified=`.
-pub(crate) fn file_values(shape: &Shape, file: &DataFile) -> PathValues {
+pub(crate) fn file_values(shape: &FileOptions, file: &DataFile) -> PathValues {
     let path = |field: &String| {
         // The value of a partition may be sensitive, and would lose its label in this field.
         let (directories, name) = file
@@ -76,7 +76,7 @@ pub(crate) fn file_cells(file: &DataFile, values: &PathValues) -> Vec<RawCell> {
     let found = file
         .shape()
         .into_iter()
-        .flat_map(Shape::file_fields)
+        .flat_map(FileOptions::file_fields)
         .filter_map(|name| values.get_key_value(name));
     found
         .map(|(name, text)| RawCell {
@@ -88,23 +88,23 @@ pub(crate) fn file_cells(file: &DataFile, values: &PathValues) -> Vec<RawCell> {
 }
 
 /// Converts one file to lines of UTF-8.
-pub(crate) struct Conversion {
+pub(crate) struct LineConversion {
     source: Arc<str>,
     file: Arc<str>,
     lines: Option<Box<dyn LineReader>>,
     transcoder: Option<Transcoder>,
     /// The number of lines that are still to be left out.
     skip: u32,
-    items: Option<Items>,
+    items: Option<JsonItemSplitter>,
     /// Converted bytes that were not taken yet.
     ready: Vec<u8>,
     is_done: bool,
 }
 
-impl Conversion {
+impl LineConversion {
     /// `None` if the file needs none.
     pub(crate) fn of(source: &Arc<str>, file: &DataFile) -> Option<Box<Self>> {
-        let Reading { shape, converter } = file.reading.as_deref()?;
+        let FileReadOptions { shape, converter } = file.reading.as_deref()?;
         (converter.is_some() || shape.encoding.is_some() || shape.skip > 0 || shape.root.is_some())
             .then(|| {
                 Box::new(Self {
@@ -113,7 +113,7 @@ impl Conversion {
                     lines: converter.clone().map(LineConverter::open),
                     transcoder: shape.encoding.as_deref().map(Transcoder::new),
                     skip: shape.skip,
-                    items: shape.root.clone().map(Items::new),
+                    items: shape.root.clone().map(JsonItemSplitter::new),
                     ready: Vec::new(),
                     is_done: false,
                 })
@@ -123,7 +123,7 @@ impl Conversion {
     /// Appends up to `n` converted bytes. Fewer mean the end of the file.
     pub(crate) fn append(
         &mut self,
-        stored: Stored<'_>,
+        stored: ReadDecompressed<'_>,
         buffer: &mut Vec<u8>,
         n: usize,
     ) -> Result<usize, StorageError> {
@@ -139,7 +139,7 @@ impl Conversion {
     }
 
     /// Converts the next part of the file. Returns whether it was the last one.
-    fn convert_text(&mut self, stored: Stored<'_>) -> Result<bool, StorageError> {
+    fn convert_text(&mut self, stored: ReadDecompressed<'_>) -> Result<bool, StorageError> {
         let mut bytes = Vec::with_capacity(STEP);
         let is_last = stored(&mut bytes, STEP)? < STEP;
         if let Some(transcoder) = &mut self.transcoder {

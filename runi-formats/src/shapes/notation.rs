@@ -1,7 +1,7 @@
 //! Rewrites numbers, dates and times in the form that all sources share. The usual conversion follows, so nothing is rounded.
 
-use crate::convert::parse::{self, Zone};
-use crate::convert::{Cells, ParsedColumn, RowBits};
+use crate::convert::parse::{self, ParsedZone};
+use crate::convert::{ColumnCells, ParsedColumn, RowBits};
 use crate::sheet::is_error;
 use arrow::buffer::Buffer;
 use arrow::datatypes::DataType;
@@ -9,15 +9,15 @@ use chrono::{
     DateTime, Datelike, LocalResult, Month, NaiveDate, NaiveDateTime, TimeDelta, TimeZone, Timelike,
 };
 use runi_io::StorageError;
-use runi_io::cell::{Cell, Kind};
-use runi_model::ir::{Ambiguous, DateOrder, Notation};
+use runi_io::cell::{CellKind, CellSpan};
+use runi_model::ir::{AmbiguousTime, DateOrder, ValueNotation};
 use std::borrow::Cow;
 
 /// As [`column::build`], for cells in this notation.
 pub(crate) fn build(
-    notation: &Notation,
+    notation: &ValueNotation,
     ty: &DataType,
-    cells: &Cells<'_>,
+    cells: &ColumnCells<'_>,
 ) -> Result<ParsedColumn, StorageError> {
     let has_separators = notation.decimal_comma || notation.thousands.is_some();
     if !(notation.is_sheet || ty.is_temporal() || ty.is_numeric() && has_separators) {
@@ -25,7 +25,7 @@ pub(crate) fn build(
     }
 
     let zone = if let DataType::Timestamp(_, zone) = ty {
-        Zone::from_name(zone.as_deref())
+        ParsedZone::from_name(zone.as_deref())
     } else {
         None
     };
@@ -39,7 +39,7 @@ pub(crate) fn build(
         let bytes = cell.value(cells.data, cells.quote);
         let text = String::from_utf8_lossy(&bytes);
         let text = match ty {
-            _ if cell.kind() == Kind::Null || notation.is_sheet && is_error(&text) => None,
+            _ if cell.kind() == CellKind::Null || notation.is_sheet && is_error(&text) => None,
             _ if ty.is_numeric() && has_separators => number(notation, &text).map(Cow::Owned),
             DataType::Date32 => Some(date(notation, &text).map_or(text, Cow::Owned)),
             DataType::Time64(_) if is_typed(notation) => {
@@ -55,18 +55,18 @@ pub(crate) fn build(
             _ => Some(text),
         };
 
-        if text.is_none() && cell.kind() != Kind::Null {
+        if text.is_none() && cell.kind() != CellKind::Null {
             refused.set(row);
         }
-        rewritten.push(text.map_or(Cell::NULL, |text| {
+        rewritten.push(text.map_or(CellSpan::NULL, |text| {
             data.extend_from_slice(text.as_bytes());
-            Cell::new(Kind::Bare, data.len() - text.len(), data.len())
+            CellSpan::new(CellKind::Bare, data.len() - text.len(), data.len())
         }));
     }
 
     let built = crate::convert::build(
         ty,
-        &Cells {
+        &ColumnCells {
             data: &Buffer::from_vec(data),
             cells: &rewritten,
             width: 1,
@@ -88,7 +88,7 @@ pub(crate) fn build(
 /// The text with a decimal point and without separators of thousands. `None` if a separator is in the wrong place: with a decimal comma,
 /// `1.5` must not become 15.
 #[must_use]
-pub fn number(notation: &Notation, text: &str) -> Option<String> {
+pub fn number(notation: &ValueNotation, text: &str) -> Option<String> {
     let (point, other) = if notation.decimal_comma {
         (',', '.')
     } else {
@@ -136,7 +136,7 @@ pub fn number(notation: &Notation, text: &str) -> Option<String> {
 }
 
 /// Whether dates and times may be as people type them.
-fn is_typed(notation: &Notation) -> bool {
+fn is_typed(notation: &ValueNotation) -> bool {
     notation.is_sheet || notation.date_order.is_some()
 }
 
@@ -145,7 +145,7 @@ fn has_century(day: &impl Datelike) -> bool {
     day.year() >= 100
 }
 
-fn date(notation: &Notation, text: &str) -> Option<String> {
+fn date(notation: &ValueNotation, text: &str) -> Option<String> {
     let stated = notation.date_formats.iter().find_map(|format| {
         NaiveDate::parse_from_str(text, format)
             .ok()
@@ -158,7 +158,7 @@ fn date(notation: &Notation, text: &str) -> Option<String> {
 
 /// A date, with or without a time, in ISO 8601. `None` if the notation has no rule for the text.
 #[must_use]
-pub fn timestamp(notation: &Notation, text: &str) -> Option<String> {
+pub fn timestamp(notation: &ValueNotation, text: &str) -> Option<String> {
     let stated =
         notation.timestamp_formats.iter().find_map(|format| {
             match DateTime::parse_from_str(text, format) {
@@ -184,7 +184,7 @@ pub fn timestamp(notation: &Notation, text: &str) -> Option<String> {
 
 /// Reads `3.4.2026`, `2026/4/3`, `3-Apr-2026` or `April 3rd, 2026`, and a time after it. The order of a day and a month in digits, and the
 /// century, are never guessed.
-fn typed(notation: &Notation, text: &str) -> Option<String> {
+fn typed(notation: &ValueNotation, text: &str) -> Option<String> {
     let mut rest = Some(text).filter(|text| {
         is_typed(notation) && text.starts_with(|c: char| c.is_ascii_alphanumeric())
     })?;
@@ -253,8 +253,10 @@ fn clock(text: &str) -> Option<String> {
 }
 
 /// The instant that the notation chooses for a local time that occurs twice or never.
-fn instant(notation: &Notation, text: &str, zone: Zone) -> Option<String> {
-    let Zone::Named(tz) = zone else { return None };
+fn instant(notation: &ValueNotation, text: &str, zone: ParsedZone) -> Option<String> {
+    let ParsedZone::Named(tz) = zone else {
+        return None;
+    };
     if notation.ambiguous.is_none() && !notation.shifts_forward
         || parse::timestamp(text.as_bytes(), zone, parse::NANOS).is_some()
     {
@@ -263,15 +265,15 @@ fn instant(notation: &Notation, text: &str, zone: Zone) -> Option<String> {
 
     let local = DateTime::from_timestamp_nanos(parse::timestamp(
         text.as_bytes(),
-        Zone::None,
+        ParsedZone::None,
         parse::NANOS,
     )?)
     .naive_utc();
 
     let chosen = match tz.from_local_datetime(&local) {
         LocalResult::Ambiguous(earlier, later) => match notation.ambiguous? {
-            Ambiguous::Earlier => earlier,
-            Ambiguous::Later => later,
+            AmbiguousTime::Earlier => earlier,
+            AmbiguousTime::Later => later,
         },
         LocalResult::None if notation.shifts_forward => {
             // The longest gap so far was a whole day.
@@ -287,12 +289,12 @@ fn instant(notation: &Notation, text: &str, zone: Zone) -> Option<String> {
 }
 
 /// Why a text is not a value of a date or a timestamp, if an argument of the source would help. It continues the sentence after the text.
-pub fn advice(ty: &DataType, text: &str) -> Option<&'static str> {
+pub fn notation_hint(ty: &DataType, text: &str) -> Option<&'static str> {
     let in_order = |order| {
         typed(
-            &Notation {
+            &ValueNotation {
                 date_order: Some(order),
-                ..Notation::default()
+                ..ValueNotation::default()
             },
             text,
         )
@@ -313,7 +315,7 @@ pub fn advice(ty: &DataType, text: &str) -> Option<&'static str> {
         }
         DataType::Timestamp(_, zone) => {
             let at = |zone| parse::timestamp(text.as_bytes(), zone, parse::NANOS);
-            (at(Zone::None).is_some() && at(Zone::from_name(zone.as_deref())?).is_none())
+            (at(ParsedZone::None).is_some() && at(ParsedZone::from_name(zone.as_deref())?).is_none())
                 .then_some("occurs twice or never, because the clocks were changed; `ambiguous=` and `nonexistent=` of the source decide")
         }
         _ => None,

@@ -1,6 +1,6 @@
 //! The parts that need no workbook parser, and also exist without the `xlsx` feature.
 
-use runi_model::ir::Sheet;
+use runi_model::ir::SheetOptions;
 
 /// Joins the name of an error and the address of its cell.
 pub(super) const IN_CELL: &str = " in cell ";
@@ -8,14 +8,14 @@ pub(super) const IN_CELL: &str = " in cell ";
 /// Where the table of a workbook probably is.
 #[derive(Debug)]
 pub struct DetectedSheet {
-    pub sheet: Sheet,
+    pub sheet: SheetOptions,
     /// The names of the other sheets that are not hidden.
     pub others: Vec<String>,
     /// What the user should check. They quote no cell.
     pub remarks: Vec<String>,
 }
 
-/// Whether a text stands for an error of a cell. It is text, so that a replay also refuses it until somebody has corrected it.
+/// Whether a text stands for an error of a cell. It is text, so that a replay also rejects it until somebody has corrected it.
 pub(crate) fn is_error(text: &str) -> bool {
     let is_address = |address: &str| {
         let row = address.trim_start_matches(|c: char| c.is_ascii_uppercase());

@@ -1,12 +1,12 @@
 //! Guesses where the table of a sheet is, and says what it is unsure about. A run never calls this.
 
-use super::table::{Row, walk};
-use super::value::Value;
+use super::table::{SheetRow, walk};
+use super::value::SheetValue;
 use super::{DetectedSheet, MAX_FILE, with_workbook};
 use crate::text;
 use runi_io::StorageError;
 use runi_io::source::DataFile;
-use runi_model::ir::{CellRange, Compression, Merged, Sheet, column_letters};
+use runi_model::ir::{CellRange, Compression, MergedCells, SheetOptions, column_letters};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -17,7 +17,7 @@ const ROWS: usize = 50;
 const TOTALS: [&str; 6] = ["total", "totals", "grand total", "sum", "summe", "gesamt"];
 
 /// A row that is not empty.
-struct Seen {
+struct SampledRow {
     number: u32,
     /// The number of cells with a value of their own.
     own: usize,
@@ -26,14 +26,14 @@ struct Seen {
     is_text: bool,
 }
 
-impl Seen {
-    fn of(number: u32, row: &Row<'_>) -> Self {
+impl SampledRow {
+    fn of(number: u32, row: &SheetRow<'_>) -> Self {
         let cells = || row.iter().filter(|(_, found)| !found.value.is_blank());
         Self {
             number,
             own: cells().filter(|(_, found)| !found.is_copy).count(),
             columns: cells().map(|(column, _)| *column).collect(),
-            is_text: cells().all(|(_, found)| matches!(found.value, Value::Text(_))),
+            is_text: cells().all(|(_, found)| matches!(found.value, SheetValue::Text(_))),
         }
     }
 
@@ -43,18 +43,18 @@ impl Seen {
 }
 
 /// The first rows of a sheet.
-struct Start {
-    rows: Vec<Seen>,
+struct SheetSample {
+    rows: Vec<SampledRow>,
     /// The most cells in one row.
     width: usize,
 }
 
-impl Start {
-    fn is(&self, at: usize, test: impl FnOnce(&Seen) -> bool) -> bool {
+impl SheetSample {
+    fn is(&self, at: usize, test: impl FnOnce(&SampledRow) -> bool) -> bool {
         self.rows.get(at).is_some_and(test)
     }
 
-    fn is_wide(&self, row: &Seen) -> bool {
+    fn is_wide(&self, row: &SampledRow) -> bool {
         row.own >= self.width.min(2) && row.columns.len() * 3 > self.width * 2
     }
 
@@ -169,9 +169,9 @@ impl Start {
 /// When the workbook cannot be read, or does not have the sheet.
 pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, StorageError> {
     let file = DataFile::at(path, Compression::Auto)?;
-    let sheet = Sheet {
+    let sheet = SheetOptions {
         name: name.map(str::to_owned),
-        ..Sheet::default()
+        ..SheetOptions::default()
     };
 
     with_workbook(
@@ -179,26 +179,24 @@ pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, St
         text::whole("sample", &file, MAX_FILE + 1)?,
         |workbook| {
             let (mut rows, mut total) = (Vec::new(), None);
-            walk(workbook, &sheet, Merged::Fill, &mut |number, row| {
+            walk(workbook, &sheet, MergedCells::Fill, &mut |number, row| {
                 let is_total = |text: &str| {
                     TOTALS
                         .iter()
                         .any(|word| text.trim().trim_end_matches(':').eq_ignore_ascii_case(word))
                 };
-                if row
-                    .values()
-                    .next()
-                    .is_some_and(|found| matches!(found.value, Value::Text(text) if is_total(text)))
-                {
+                if row.values().next().is_some_and(
+                    |found| matches!(found.value, SheetValue::Text(text) if is_total(text)),
+                ) {
                     total = Some(number);
                 }
                 if rows.len() < ROWS {
-                    rows.push(Seen::of(number, row));
+                    rows.push(SampledRow::of(number, row));
                 }
                 Ok(true)
             })?;
 
-            let start = Start {
+            let start = SheetSample {
                 width: rows.iter().map(|row| row.own).max().unwrap_or(0),
                 rows,
             };
@@ -225,11 +223,11 @@ pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, St
                 ..CellRange::ALL
             };
             Ok(DetectedSheet {
-                sheet: Sheet {
+                sheet: SheetOptions {
                     name,
                     range,
                     header: count,
-                    ..Sheet::default()
+                    ..SheetOptions::default()
                 },
                 others,
                 remarks,

@@ -8,7 +8,7 @@ pub(crate) use common::is_error;
 use runi_io::StorageError;
 use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec};
 use runi_model::error::MissingFeature;
-use runi_model::ir::Sheet;
+use runi_model::ir::SheetOptions;
 use std::path::Path;
 
 const MISSING: MissingFeature = MissingFeature::new("xlsx", "spreadsheets");
@@ -21,7 +21,7 @@ pub fn detect_sheet(_: &Path, _: Option<&str>) -> Result<DetectedSheet, StorageE
 
 pub(crate) fn open(
     _: &SourceSpec<'_>,
-    _: &Sheet,
+    _: &SheetOptions,
     _: Vec<DataFile>,
     _: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {

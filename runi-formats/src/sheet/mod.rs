@@ -23,25 +23,26 @@ pub use detect::detect_sheet;
 
 use crate::path_columns;
 use crate::text::{
-    self, Framing, Marks, Refusal, Span, TextFile, TextFormat, TextReader, text_schema,
+    self, Framing, RecordRejection, RecordSpan, SpecialBytes, TextFile, TextFormat, TextReader,
+    text_schema,
 };
 use crate::typed::guarded;
 use arrow::datatypes::{DataType, Schema};
 use bytes::Bytes;
 use runi_io::StorageError;
-use runi_io::cell::{Cell, Kind};
+use runi_io::cell::{CellKind, CellSpan};
 use runi_io::rows::RawCell;
 use runi_io::source::drift::{self, ColumnMatch};
 use runi_io::source::{
-    DataFile, Drift, LineConverter, LineReader, Names, OpenSource, ReadOptions, SourceSpec, Stored,
-    contract_schema,
+    DataFile, LineConverter, LineReader, NameIndex, OpenSource, ReadDecompressed, ReadOptions,
+    SchemaDrift, SourceSpec, contract_schema,
 };
 use runi_model::diagnostics::run::BAD_INPUT;
 use runi_model::diagnostics::shapes::{NO_SHEET, PROTECTED_WORKBOOK, WORKBOOK_TOO_LARGE};
-use runi_model::ir::{Notation, Sheet};
+use runi_model::ir::{SheetOptions, ValueNotation};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
-use table::Header;
+use table::SheetHeader;
 use workbook::Workbook;
 
 /// The largest workbook. It stays in memory as it is stored, because its parts are read in any order.
@@ -52,7 +53,7 @@ const MAX_ROW: usize = 16 << 20;
 
 /// Why a workbook cannot be read.
 #[derive(Debug)]
-enum Problem {
+enum WorkbookError {
     /// A phrase that continues the sentence after the name of the file.
     Foreign(&'static str),
     /// The errors of parsers can quote cells, so they are not shown.
@@ -64,10 +65,10 @@ enum Problem {
     NoSheet(Vec<String>),
 }
 
-const LONG_ROW: Problem = Problem::TooLarge("a row has more than 16 MiB of text");
+const LONG_ROW: WorkbookError = WorkbookError::TooLarge("a row has more than 16 MiB of text");
 
-impl Problem {
-    fn at(self, source: &str, file: &str, sheet: &Sheet) -> StorageError {
+impl WorkbookError {
+    fn at(self, source: &str, file: &str, sheet: &SheetOptions) -> StorageError {
         let (code, message) = match self {
             Self::Foreign(message) => (BAD_INPUT, message.to_owned()),
             Self::Damaged => (
@@ -114,13 +115,13 @@ impl Problem {
 
 /// Opens the bytes of a workbook and calls `read`. A panic of a parser becomes an error.
 fn with_workbook<T>(
-    (source, file, sheet): (&str, &str, &Sheet),
+    (source, file, sheet): (&str, &str, &SheetOptions),
     bytes: Vec<u8>,
-    read: impl FnOnce(&mut Workbook) -> Result<T, Problem>,
+    read: impl FnOnce(&mut Workbook) -> Result<T, WorkbookError>,
 ) -> Result<T, StorageError> {
     guarded(source, file, || {
         let workbook = if bytes.len() > MAX_FILE {
-            Err(Problem::TooLarge("it has more than 512 MiB"))
+            Err(WorkbookError::TooLarge("it has more than 512 MiB"))
         } else {
             Workbook::open(Bytes::from(bytes))
         };
@@ -133,7 +134,7 @@ fn with_workbook<T>(
 /// Reads the header of each workbook, and matches the columns by name.
 pub(crate) fn open(
     spec: &SourceSpec<'_>,
-    sheet: &Sheet,
+    sheet: &SheetOptions,
     mut files: Vec<DataFile>,
     options: &ReadOptions,
 ) -> Result<OpenSource, StorageError> {
@@ -150,13 +151,13 @@ pub(crate) fn open(
     let mut schema = spec.contract.map(contract_schema);
     let is_sensitive = spec.has_sensitive_fields();
     for file in files {
-        let Header { columns, first_row } = with_workbook(
+        let SheetHeader { columns, first_row } = with_workbook(
             (spec.name, &file.name, sheet),
             text::whole(spec.name, &file, MAX_FILE + 1)?,
             |workbook| {
                 table::header(workbook, sheet, spec).map_err(|problem| match problem {
                     // A sheet can be named after a person.
-                    Problem::NoSheet(_) if is_sensitive => Problem::NoSheet(Vec::new()),
+                    WorkbookError::NoSheet(_) if is_sensitive => WorkbookError::NoSheet(Vec::new()),
                     other => other,
                 })
             },
@@ -197,7 +198,7 @@ pub(crate) fn open(
                 .map(|(column, _)| *column)
                 .zip(matched.fields.iter().map(ty))
                 .collect();
-            let plan = Plan {
+            let plan = SheetPlan {
                 sheet: sheet.clone(),
                 notation: spec.location.notation(),
                 first_row,
@@ -244,7 +245,7 @@ fn check_unique_columns(
         .iter()
         .map(String::as_str)
         .filter(is_read)
-        .collect::<Names>()
+        .collect::<NameIndex>()
         .duplicate()
     {
         return Err(spec.bad_input(
@@ -258,7 +259,7 @@ fn check_unique_columns(
 fn match_columns(spec: &SourceSpec<'_>, schema: &Schema, names: &[String]) -> ColumnMatch {
     match spec.contract {
         Some(_) if names.is_empty() => ColumnMatch {
-            drift: vec![Drift::NoHeader],
+            drift: vec![SchemaDrift::NoHeader],
             ..ColumnMatch::default()
         },
         Some(contract) => ColumnMatch::by_name(contract, names),
@@ -274,9 +275,9 @@ fn match_columns(spec: &SourceSpec<'_>, schema: &Schema, names: &[String]) -> Co
 
 /// Which cells of one workbook become lines.
 #[derive(Debug)]
-pub(crate) struct Plan {
-    sheet: Sheet,
-    notation: Notation,
+pub(crate) struct SheetPlan {
+    sheet: SheetOptions,
+    notation: ValueNotation,
     /// The row below the header, from 0.
     first_row: u32,
     /// The columns of the sheet in their order, with the types of their fields.
@@ -285,11 +286,11 @@ pub(crate) struct Plan {
 
 /// The lines of one workbook. The parsers cannot pause, so a thread runs them. It ends when nobody waits for its lines.
 pub(crate) struct SheetLines {
-    plan: Arc<Plan>,
+    plan: Arc<SheetPlan>,
     parts: Option<Receiver<Result<Vec<u8>, StorageError>>>,
 }
 
-impl LineConverter for Plan {
+impl LineConverter for SheetPlan {
     fn open(self: Arc<Self>) -> Box<dyn LineReader> {
         Box::new(SheetLines {
             plan: self,
@@ -303,7 +304,7 @@ impl LineReader for SheetLines {
         &mut self,
         source: &Arc<str>,
         file: &Arc<str>,
-        stored: Stored<'_>,
+        stored: ReadDecompressed<'_>,
         out: &mut Vec<u8>,
     ) -> Result<bool, StorageError> {
         if self.parts.is_none() {
@@ -348,16 +349,20 @@ struct SheetFormat {
 }
 
 impl SheetFormat {
-    fn cells<'a>(&'a self, data: &'a [u8], span: Span) -> impl Iterator<Item = Cell> + 'a {
+    fn cells<'a>(
+        &'a self,
+        data: &'a [u8],
+        span: RecordSpan,
+    ) -> impl Iterator<Item = CellSpan> + 'a {
         let mut start = span.start as usize;
         span.slice(data)
             .split(|byte| *byte == b'\t')
             .map(move |text| {
-                let cell = Cell::new(
+                let cell = CellSpan::new(
                     if text.contains(&b'\\') {
-                        Kind::Escaped
+                        CellKind::Escaped
                     } else {
-                        Kind::Bare
+                        CellKind::Bare
                     },
                     start,
                     start + text.len(),
@@ -369,7 +374,7 @@ impl SheetFormat {
                         .iter()
                         .any(|null| null.as_bytes() == &*cell.value(data, b'"'))
                 {
-                    Cell::NULL
+                    CellSpan::NULL
                 } else {
                     cell
                 }
@@ -381,12 +386,12 @@ impl TextFormat for SheetFormat {
     fn split(
         &self,
         data: &[u8],
-        span: Span,
-        _: Marks,
-        cells: &mut Vec<Cell>,
-    ) -> Result<(), Refusal> {
+        span: RecordSpan,
+        _: SpecialBytes,
+        cells: &mut Vec<CellSpan>,
+    ) -> Result<(), RecordRejection> {
         let base = cells.len();
-        cells.resize(base + self.width, Cell::NULL);
+        cells.resize(base + self.width, CellSpan::NULL);
         for (cell, field) in self.cells(data, span).zip(&self.targets) {
             if let Some(slot) = field.and_then(|field| cells.get_mut(base + field)) {
                 *slot = cell;
@@ -396,14 +401,14 @@ impl TextFormat for SheetFormat {
     }
 
     fn raw(&self, record: &[u8]) -> Vec<RawCell> {
-        let raw = |(cell, name): (Cell, &String)| RawCell {
+        let raw = |(cell, name): (CellSpan, &String)| RawCell {
             column: name.clone(),
             text: cell.text(record, b'"'),
             json: false,
         };
         self.cells(
             record,
-            Span {
+            RecordSpan {
                 start: 0,
                 end: record.len() as u32,
             },

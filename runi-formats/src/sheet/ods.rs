@@ -2,9 +2,9 @@
 //!
 //! calamine does not report their merged cells, and expands all repeated cells of all sheets in memory.
 
-use super::value::{NO_VALUE, Value};
-use super::workbook::{Archive, Rows, SheetCell};
-use super::{LONG_ROW, MAX_ROW, Problem};
+use super::value::{NO_VALUE, SheetValue};
+use super::workbook::{SheetCell, SheetRowCollector, WorkbookArchive};
+use super::{LONG_ROW, MAX_ROW, WorkbookError};
 use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Reader, XmlVersion};
@@ -16,13 +16,13 @@ const MAX_REPEATED: usize = 256 << 20;
 
 /// Calls `each` with the events of the content, until it returns `false`. Returns whether it has got all of them.
 fn events(
-    archive: &mut Archive,
-    each: &mut dyn FnMut(Event<'_>) -> Result<bool, Problem>,
-) -> Result<bool, Problem> {
+    archive: &mut WorkbookArchive,
+    each: &mut dyn FnMut(Event<'_>) -> Result<bool, WorkbookError>,
+) -> Result<bool, WorkbookError> {
     let mut reader = Reader::from_reader(BufReader::new(
         archive
             .by_name("content.xml")
-            .map_err(|_| Problem::Damaged)?,
+            .map_err(|_| WorkbookError::Damaged)?,
     ));
     reader.config_mut().expand_empty_elements = true;
 
@@ -31,13 +31,13 @@ fn events(
         buffer.clear();
         let event = reader
             .read_event_into(&mut buffer)
-            .map_err(|_| Problem::Damaged)?;
+            .map_err(|_| WorkbookError::Damaged)?;
         match event {
             Event::Eof => {
                 return if depth == 0 {
                     Ok(true)
                 } else {
-                    Err(Problem::Damaged)
+                    Err(WorkbookError::Damaged)
                 };
             }
             Event::Start(_) => depth += 1,
@@ -52,16 +52,16 @@ fn events(
 }
 
 /// The attributes of an element, by their names with the usual prefixes.
-struct Attributes(HashMap<String, String>);
+struct OdsAttributes(HashMap<String, String>);
 
-impl Attributes {
-    fn of(element: &BytesStart<'_>) -> Result<Self, Problem> {
+impl OdsAttributes {
+    fn of(element: &BytesStart<'_>) -> Result<Self, WorkbookError> {
         let mut all = HashMap::new();
         for attribute in element.attributes().with_checks(false) {
-            let attribute = attribute.map_err(|_| Problem::Damaged)?;
+            let attribute = attribute.map_err(|_| WorkbookError::Damaged)?;
             let value = attribute
                 .normalized_value(XmlVersion::Implicit1_0)
-                .map_err(|_| Problem::Damaged)?;
+                .map_err(|_| WorkbookError::Damaged)?;
             all.insert(attribute.key.0.to_owned(), value.into_owned());
         }
         Ok(Self(all))
@@ -72,25 +72,25 @@ impl Attributes {
     }
 
     /// A number of repetitions, which is 1 without the attribute.
-    fn count(&self, name: &str) -> Result<u32, Problem> {
+    fn count(&self, name: &str) -> Result<u32, WorkbookError> {
         self.get(name)
             .map_or(Some(1), |count| {
                 count.parse().ok().filter(|count| *count > 0)
             })
-            .ok_or(Problem::Damaged)
+            .ok_or(WorkbookError::Damaged)
     }
 }
 
 /// The names of the sheets, and whether they are visible.
-pub(super) fn sheets(archive: &mut Archive) -> Result<Vec<(String, bool)>, Problem> {
+pub(super) fn sheets(archive: &mut WorkbookArchive) -> Result<Vec<(String, bool)>, WorkbookError> {
     let (mut sheets, mut hidden, mut style) = (Vec::new(), HashSet::new(), String::new());
     events(archive, &mut |event| {
         let Event::Start(element) = event else {
             return Ok(true);
         };
         let attribute = |name: &str| {
-            Ok::<_, Problem>(
-                Attributes::of(&element)?
+            Ok::<_, WorkbookError>(
+                OdsAttributes::of(&element)?
                     .get(name)
                     .unwrap_or_default()
                     .to_owned(),
@@ -116,22 +116,22 @@ pub(super) fn sheets(archive: &mut Archive) -> Result<Vec<(String, bool)>, Probl
 
 /// Returns whether all cells were wanted.
 pub(super) fn cells(
-    archive: &mut Archive,
+    archive: &mut WorkbookArchive,
     name: &str,
-    rows: &mut Rows<'_>,
-) -> Result<bool, Problem> {
+    rows: &mut SheetRowCollector<'_>,
+) -> Result<bool, WorkbookError> {
     let (mut table, mut has_ended) = (None, false);
     events(archive, &mut |event| match (&mut table, event) {
         (None, Event::Start(element)) if element.name().0 == "table:table" => {
-            table = (Attributes::of(&element)?
+            table = (OdsAttributes::of(&element)?
                 .get("table:name")
                 .unwrap_or_default()
                 == name)
-                .then(Table::default);
+                .then(OdsCursor::default);
             Ok(true)
         }
         (None, _) => Ok(true),
-        (Some(Table { ignored: 0, .. }), Event::End(element))
+        (Some(OdsCursor { ignored: 0, .. }), Event::End(element))
             if element.name().0 == "table:table" =>
         {
             has_ended = true;
@@ -145,7 +145,7 @@ pub(super) fn cells(
 
 /// The position in a sheet.
 #[derive(Default)]
-struct Table {
+struct OdsCursor {
     row: u32,
     /// How often the current row occurs.
     repeats: u32,
@@ -157,15 +157,19 @@ struct Table {
     /// The size of all rows that were repeated.
     repeated: usize,
     /// The current cell, and its paragraphs.
-    cell: Option<(Attributes, Vec<String>)>,
+    cell: Option<(OdsAttributes, Vec<String>)>,
     in_paragraph: bool,
     /// The depth inside of a comment or a drawing.
     ignored: u32,
 }
 
-impl Table {
+impl OdsCursor {
     /// Returns whether more cells are wanted.
-    fn read(&mut self, event: Event<'_>, rows: &mut Rows<'_>) -> Result<bool, Problem> {
+    fn read(
+        &mut self,
+        event: Event<'_>,
+        rows: &mut SheetRowCollector<'_>,
+    ) -> Result<bool, WorkbookError> {
         match event {
             Event::Start(_) if self.ignored > 0 => self.ignored += 1,
             Event::End(_) if self.ignored > 0 => self.ignored -= 1,
@@ -179,10 +183,14 @@ impl Table {
             Event::Text(text) => self.add(&text.xml10_content())?,
             Event::CData(text) => self.add(&text.xml10_content())?,
             Event::GeneralRef(entity) => {
-                match entity.resolve_char_ref().map_err(|_| Problem::Damaged)? {
+                match entity
+                    .resolve_char_ref()
+                    .map_err(|_| WorkbookError::Damaged)?
+                {
                     Some(character) => self.add(character.encode_utf8(&mut [0; 4]))?,
                     None => self.add(
-                        resolve_xml_entity(&entity.xml10_content()).ok_or(Problem::Damaged)?,
+                        resolve_xml_entity(&entity.xml10_content())
+                            .ok_or(WorkbookError::Damaged)?,
                     )?,
                 }
             }
@@ -191,13 +199,13 @@ impl Table {
         Ok(true)
     }
 
-    fn start(&mut self, element: &BytesStart<'_>) -> Result<(), Problem> {
+    fn start(&mut self, element: &BytesStart<'_>) -> Result<(), WorkbookError> {
         match element.name().0 {
             "table:table-row" => {
-                self.repeats = Attributes::of(element)?.count("table:number-rows-repeated")?
+                self.repeats = OdsAttributes::of(element)?.count("table:number-rows-repeated")?
             }
             "table:table-cell" | "table:covered-table-cell" => {
-                self.cell = Some((Attributes::of(element)?, Vec::new()))
+                self.cell = Some((OdsAttributes::of(element)?, Vec::new()))
             }
             "text:p" | "text:h" => {
                 self.in_paragraph = true;
@@ -205,9 +213,9 @@ impl Table {
                     .iter_mut()
                     .for_each(|(_, paragraphs)| paragraphs.push(String::new()));
             }
-            "text:s" => self.add(
-                &" ".repeat((Attributes::of(element)?.count("text:c")? as usize).min(MAX_ROW + 1)),
-            )?,
+            "text:s" => self.add(&" ".repeat(
+                (OdsAttributes::of(element)?.count("text:c")? as usize).min(MAX_ROW + 1),
+            ))?,
             "text:tab" => self.add("\t")?,
             "text:line-break" => self.add("\n")?,
             name if name == "office:annotation"
@@ -221,7 +229,7 @@ impl Table {
         Ok(())
     }
 
-    fn add(&mut self, text: &str) -> Result<(), Problem> {
+    fn add(&mut self, text: &str) -> Result<(), WorkbookError> {
         if let Some(paragraph) = self
             .cell
             .as_mut()
@@ -238,7 +246,7 @@ impl Table {
         }
     }
 
-    fn end_cell(&mut self) -> Result<(), Problem> {
+    fn end_cell(&mut self) -> Result<(), WorkbookError> {
         let Some((attributes, paragraphs)) = self.cell.take() else {
             return Ok(());
         };
@@ -268,7 +276,7 @@ impl Table {
         Ok(())
     }
 
-    fn end_row(&mut self, rows: &mut Rows<'_>) -> Result<bool, Problem> {
+    fn end_row(&mut self, rows: &mut SheetRowCollector<'_>) -> Result<bool, WorkbookError> {
         let (first, cells, size) = (
             self.row,
             std::mem::take(&mut self.cells),
@@ -284,7 +292,7 @@ impl Table {
             .repeated
             .saturating_add(size.saturating_mul((self.repeats as usize).saturating_sub(1)));
         if self.repeated > MAX_REPEATED {
-            return Err(Problem::TooLarge(
+            return Err(WorkbookError::TooLarge(
                 "its repeated rows have more than 256 MiB",
             ));
         }
@@ -307,7 +315,7 @@ impl Table {
 }
 
 /// `text` is what the cell shows.
-fn value(attributes: &Attributes, text: String) -> Result<Option<Value>, Problem> {
+fn value(attributes: &OdsAttributes, text: String) -> Result<Option<SheetValue>, WorkbookError> {
     let (ty, is_formula) = (
         attributes.get("office:value-type"),
         attributes.get("table:formula").is_some(),
@@ -319,22 +327,22 @@ fn value(attributes: &Attributes, text: String) -> Result<Option<Value>, Problem
         || ty == Some("error")
         || looks_like_error
     {
-        return Ok(Some(Value::Error(text)));
+        return Ok(Some(SheetValue::Error(text)));
     }
 
     let stored = match ty {
         Some("float" | "percentage" | "currency") => attributes
             .get("office:value")
-            .map(|number| number.parse().ok().map(Value::Number)),
+            .map(|number| number.parse().ok().map(SheetValue::Number)),
         Some("date") => attributes
             .get("office:date-value")
-            .map(|date| Some(Value::Iso(date.to_owned()))),
+            .map(|date| Some(SheetValue::Iso(date.to_owned()))),
         Some("time") => attributes
             .get("office:time-value")
-            .map(|time| days(time).map(Value::Duration)),
+            .map(|time| days(time).map(SheetValue::Duration)),
         Some("boolean") => attributes
             .get("office:boolean-value")
-            .map(|value| Some(Value::Boolean(value.eq_ignore_ascii_case("true")))),
+            .map(|value| Some(SheetValue::Boolean(value.eq_ignore_ascii_case("true")))),
         _ => None,
     };
 
@@ -349,9 +357,9 @@ fn value(attributes: &Attributes, text: String) -> Result<Option<Value>, Problem
             .is_none_or(|formula| formula.contains("\"\""));
 
     Ok(match stored {
-        Some(value) => Some(value.ok_or(Problem::Damaged)?),
-        None if !text.is_empty() => Some(Value::Text(text)),
-        None => (!may_be_empty).then(|| Value::Error(NO_VALUE.to_owned())),
+        Some(value) => Some(value.ok_or(WorkbookError::Damaged)?),
+        None if !text.is_empty() => Some(SheetValue::Text(text)),
+        None => (!may_be_empty).then(|| SheetValue::Error(NO_VALUE.to_owned())),
     })
 }
 

@@ -1,34 +1,34 @@
 //! Finds the header and the rows of a table among the cells of a sheet.
 
-use super::value::{Texts, Value};
+use super::value::{CellFormatter, SheetValue};
 use super::workbook::{SheetCell, Workbook};
-use super::{LONG_ROW, MAX_ROW, Plan, Problem};
+use super::{LONG_ROW, MAX_ROW, SheetPlan, WorkbookError};
 use arrow::datatypes::DataType;
 use runi_io::source::SourceSpec;
-use runi_model::ir::{Merged, Notation, SHEET_COLUMNS, Sheet};
+use runi_model::ir::{MergedCells, SHEET_COLUMNS, SheetOptions, ValueNotation};
 use std::collections::BTreeMap;
 
 /// The size at which lines are passed on.
 const PART: usize = 1 << 18;
 
 /// A cell of a row.
-pub(super) struct Found<'a> {
-    pub(super) value: &'a Value,
+pub(super) struct FoundCell<'a> {
+    pub(super) value: &'a SheetValue,
     /// Whether the value is that of another cell of a merged area.
     pub(super) is_copy: bool,
     /// The last row that the cell covers.
     last_row: u32,
 }
 
-pub(super) type Row<'a> = BTreeMap<u32, Found<'a>>;
+pub(super) type SheetRow<'a> = BTreeMap<u32, FoundCell<'a>>;
 
 /// Calls `each` with the cells in the range of each row that has any, until it returns `false`.
 pub(super) fn walk(
     workbook: &mut Workbook,
-    sheet: &Sheet,
-    merged: Merged,
-    each: &mut dyn FnMut(u32, &Row<'_>) -> Result<bool, Problem>,
-) -> Result<(), Problem> {
+    sheet: &SheetOptions,
+    merged: MergedCells,
+    each: &mut dyn FnMut(u32, &SheetRow<'_>) -> Result<bool, WorkbookError>,
+) -> Result<(), WorkbookError> {
     let mut areas: Vec<SheetCell> = Vec::new();
     workbook.rows(sheet.name.as_deref(), &mut |number, cells| {
         if sheet.range.last_row.is_some_and(|last| number > last) {
@@ -46,15 +46,15 @@ pub(super) fn walk(
             .sum::<u64>()
             > SHEET_COLUMNS.into()
         {
-            return Err(Problem::Damaged);
+            return Err(WorkbookError::Damaged);
         }
 
-        let mut row: Row<'_> = cells
+        let mut row: SheetRow<'_> = cells
             .iter()
             .map(|cell| {
                 (
                     cell.column,
-                    Found {
+                    FoundCell {
                         value: &cell.value,
                         is_copy: false,
                         last_row: cell.last_row,
@@ -70,12 +70,12 @@ pub(super) fn walk(
         {
             for column in area.column + u32::from(is_new)..=area.last_column {
                 let is_label = column == area.column
-                    && !matches!(area.value, Value::Number(_) | Value::Duration(_));
+                    && !matches!(area.value, SheetValue::Number(_) | SheetValue::Duration(_));
                 // A covered cell can keep a value that nobody sees.
-                match merged == Merged::Fill || merged == Merged::Labels && is_label {
+                match merged == MergedCells::Fill || merged == MergedCells::Labels && is_label {
                     true => row.insert(
                         column,
-                        Found {
+                        FoundCell {
                             value: &area.value,
                             is_copy: true,
                             last_row: area.last_row,
@@ -102,7 +102,7 @@ pub(super) fn walk(
     })
 }
 
-pub(super) struct Header {
+pub(super) struct SheetHeader {
     /// The columns of the sheet that have a name.
     pub(super) columns: Vec<(u32, String)>,
     /// The row below the header, from 0.
@@ -112,11 +112,11 @@ pub(super) struct Header {
 /// The header starts at the first row of the range that is not empty. The names in its rows are joined with spaces.
 pub(super) fn header(
     workbook: &mut Workbook,
-    sheet: &Sheet,
+    sheet: &SheetOptions,
     spec: &SourceSpec<'_>,
-) -> Result<Header, Problem> {
-    let texts = Texts {
-        notation: &Notation::default(),
+) -> Result<SheetHeader, WorkbookError> {
+    let texts = CellFormatter {
+        notation: &ValueNotation::default(),
         nulls: &[],
         is_1904: workbook.is_1904(),
     };
@@ -124,7 +124,7 @@ pub(super) fn header(
     // The words of each column, and whether it has a cell of its own.
     let mut names: BTreeMap<u32, (Vec<String>, bool)> = BTreeMap::new();
 
-    walk(workbook, sheet, Merged::Fill, &mut |number, row| {
+    walk(workbook, sheet, MergedCells::Fill, &mut |number, row| {
         if number >= *end.get_or_insert(number + u32::from(sheet.header.max(1))) {
             return Ok(false);
         }
@@ -162,7 +162,7 @@ pub(super) fn header(
         let fields = fields
             .into_iter()
             .filter(|name| spec.location.shape.file_fields().all(|own| own != name));
-        return Ok(Header {
+        return Ok(SheetHeader {
             columns: (first..)
                 .take_while(|at| sheet.range.has_column(*at))
                 .zip(fields)
@@ -176,7 +176,7 @@ pub(super) fn header(
         .into_iter()
         .filter(|(_, (_, is_own))| *is_own)
         .map(|(column, (words, _))| (column, words.join(" ")));
-    Ok(Header {
+    Ok(SheetHeader {
         columns: columns.collect(),
         first_row: end.unwrap_or(u32::MAX),
     })
@@ -185,16 +185,16 @@ pub(super) fn header(
 /// Passes the lines of the table to `send`, until it returns `false`. Other rows are empty lines, so a line has the number of its row.
 pub(super) fn lines(
     workbook: &mut Workbook,
-    plan: &Plan,
+    plan: &SheetPlan,
     send: &mut dyn FnMut(Vec<u8>) -> bool,
-) -> Result<(), Problem> {
-    let Plan {
+) -> Result<(), WorkbookError> {
+    let SheetPlan {
         sheet,
         notation,
         first_row,
         columns,
     } = plan;
-    let texts = Texts {
+    let texts = CellFormatter {
         notation,
         nulls: &sheet.nulls,
         is_1904: workbook.is_1904(),

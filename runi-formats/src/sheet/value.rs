@@ -3,7 +3,7 @@
 use super::common::IN_CELL;
 use arrow::datatypes::DataType;
 use chrono::{NaiveDate, NaiveTime, TimeDelta};
-use runi_model::ir::{Notation, column_letters};
+use runi_model::ir::{ValueNotation, column_letters};
 use std::borrow::Cow;
 
 const DAY_MILLIS: f64 = 86_400_000.0;
@@ -15,7 +15,7 @@ const SERIAL_DATES: std::ops::Range<f64> = 10_000.0..100_000.0;
 pub(super) const NO_VALUE: &str = "#FORMULA without a value";
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Value {
+pub(super) enum SheetValue {
     Text(String),
     Number(f64),
     Boolean(bool),
@@ -30,13 +30,13 @@ pub(super) enum Value {
 }
 
 /// What the texts of all cells of a sheet depend on.
-pub(super) struct Texts<'a> {
-    pub(super) notation: &'a Notation,
+pub(super) struct CellFormatter<'a> {
+    pub(super) notation: &'a ValueNotation,
     pub(super) nulls: &'a [String],
     pub(super) is_1904: bool,
 }
 
-impl Value {
+impl SheetValue {
     /// The memory that it needs, in bytes.
     pub(super) fn size(&self) -> usize {
         size_of::<Self>()
@@ -52,42 +52,46 @@ impl Value {
     }
 }
 
-impl Texts<'_> {
+impl CellFormatter<'_> {
     /// The text that a field of this type converts.
     pub(super) fn of<'v>(
         &self,
-        value: &'v Value,
+        value: &'v SheetValue,
         ty: &DataType,
         (row, column): (u32, u32),
     ) -> Cow<'v, str> {
         let has_formats =
             !self.notation.date_formats.is_empty() || !self.notation.timestamp_formats.is_empty();
         Cow::Owned(match (value, ty) {
-            (Value::Text(text), DataType::Utf8View) => return Cow::Borrowed(text),
-            (Value::Text(text), _) => return Cow::Borrowed(text.trim()),
-            (Value::Boolean(value), _) => value.to_string(),
-            (Value::Iso(text), _) => {
+            (SheetValue::Text(text), DataType::Utf8View) => return Cow::Borrowed(text),
+            (SheetValue::Text(text), _) => return Cow::Borrowed(text.trim()),
+            (SheetValue::Boolean(value), _) => value.to_string(),
+            (SheetValue::Iso(text), _) => {
                 return Cow::Borrowed(text.strip_suffix("T00:00:00").unwrap_or(text));
             }
-            (Value::Error(name), _) if self.nulls.contains(name) => return Cow::Borrowed(name),
-            (Value::Error(name), _) => format!(
+            (SheetValue::Error(name), _) if self.nulls.contains(name) => {
+                return Cow::Borrowed(name);
+            }
+            (SheetValue::Error(name), _) => format!(
                 "#{}{IN_CELL}{}{}",
                 name.trim_start_matches('#'),
                 column_letters(column),
                 row + 1
             ),
-            (Value::Duration(days), _) => clock(*days),
-            (Value::Serial(days), _) => self.moment(*days),
-            (Value::Number(days), DataType::Date32 | DataType::Timestamp(..))
+            (SheetValue::Duration(days), _) => clock(*days),
+            (SheetValue::Serial(days), _) => self.moment(*days),
+            (SheetValue::Number(days), DataType::Date32 | DataType::Timestamp(..))
                 if SERIAL_DATES.contains(days) && !has_formats =>
             {
                 self.moment(*days)
             }
-            (Value::Number(days), DataType::Time64(_)) if (0.0..1.0).contains(days) => clock(*days),
-            (Value::Number(value), _) if self.notation.decimal_comma => {
+            (SheetValue::Number(days), DataType::Time64(_)) if (0.0..1.0).contains(days) => {
+                clock(*days)
+            }
+            (SheetValue::Number(value), _) if self.notation.decimal_comma => {
                 number(*value, ty).replace('.', ",")
             }
-            (Value::Number(value), _) => number(*value, ty),
+            (SheetValue::Number(value), _) => number(*value, ty),
         })
     }
 

@@ -1,7 +1,7 @@
 //! Opens a workbook by its content, and reads the cells of a sheet row by row.
 
-use super::value::{NO_VALUE, Value};
-use super::{LONG_ROW, MAX_ROW, Problem, ods};
+use super::value::{NO_VALUE, SheetValue};
+use super::{LONG_ROW, MAX_ROW, WorkbookError, ods};
 use bytes::Bytes;
 use calamine::{
     Data, Dimensions, Reader, SheetType, SheetVisible, Xls, XlsError, XlsOptions, Xlsx, XlsxError,
@@ -15,29 +15,30 @@ use zip::ZipArchive;
 /// The most rows that a sheet can have: those of the largest sheets of LibreOffice.
 const SHEET_ROWS: u32 = 1 << 24;
 
-pub(super) type Archive = ZipArchive<Cursor<Bytes>>;
+pub(super) type WorkbookArchive = ZipArchive<Cursor<Bytes>>;
 
 /// Gets the cells of a row that have a value. Returns whether it wants more rows.
-pub(super) type EachRow<'a> = &'a mut dyn FnMut(u32, &[SheetCell]) -> Result<bool, Problem>;
+pub(super) type SheetRowCallback<'a> =
+    &'a mut dyn FnMut(u32, &[SheetCell]) -> Result<bool, WorkbookError>;
 
 #[derive(Debug, Clone)]
 pub(super) struct SheetCell {
     pub(super) column: u32,
-    pub(super) value: Value,
+    pub(super) value: SheetValue,
     /// The end of the merged area that the cell starts, or its own position.
     pub(super) last_row: u32,
     pub(super) last_column: u32,
 }
 
 pub(super) enum Workbook {
-    Xlsx(Box<Xlsx<Cursor<Bytes>>>, Survey),
+    Xlsx(Box<Xlsx<Cursor<Bytes>>>, ArchiveSurvey),
     Xls(Box<Xls<Cursor<Bytes>>>),
-    Ods(Archive),
+    Ods(WorkbookArchive),
 }
 
 /// What the parts of an archive contain.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Survey {
+pub(super) struct ArchiveSurvey {
     has_merged_cells: bool,
     /// Whether the workbook asks to be calculated when it is opened. XlsxWriter then stores 0 for each formula.
     is_not_calculated: bool,
@@ -45,12 +46,12 @@ pub(super) struct Survey {
 }
 
 impl Workbook {
-    pub(super) fn open(bytes: Bytes) -> Result<Self, Problem> {
+    pub(super) fn open(bytes: Bytes) -> Result<Self, WorkbookError> {
         if bytes.starts_with(b"\xD0\xCF\x11\xE0") {
             return Self::open_compound(bytes);
         }
         if !bytes.starts_with(b"PK") {
-            return Err(Problem::Foreign(
+            return Err(WorkbookError::Foreign(
                 match bytes
                     .strip_prefix(b"\xEF\xBB\xBF")
                     .unwrap_or(&bytes)
@@ -67,39 +68,39 @@ impl Workbook {
         }
 
         let mut archive =
-            ZipArchive::new(Cursor::new(bytes.clone())).map_err(|_| Problem::Damaged)?;
+            ZipArchive::new(Cursor::new(bytes.clone())).map_err(|_| WorkbookError::Damaged)?;
         let survey = survey(&mut archive, bytes.len() as u64)?;
         let has = |part: &str| archive.index_for_name(part).is_some();
         match () {
-            () if survey.is_encrypted => Err(Problem::Password),
+            () if survey.is_encrypted => Err(WorkbookError::Password),
             () if has("content.xml") => Ok(Self::Ods(archive)),
-            () if has("xl/workbook.bin") => Err(Problem::Foreign(
+            () if has("xl/workbook.bin") => Err(WorkbookError::Foreign(
                 "is a binary workbook; open it, and save it as `.xlsx`",
             )),
-            () if !has("[Content_Types].xml") => Err(Problem::Foreign(
+            () if !has("[Content_Types].xml") => Err(WorkbookError::Foreign(
                 "is a ZIP archive, and not a workbook; unpack it with `unzip`",
             )),
             () => Ok(Self::Xlsx(
-                Box::new(Xlsx::new(Cursor::new(bytes)).map_err(|_| Problem::Damaged)?),
+                Box::new(Xlsx::new(Cursor::new(bytes)).map_err(|_| WorkbookError::Damaged)?),
                 survey,
             )),
         }
     }
 
     /// The container of `.xls`, and of an encrypted `.xlsx`.
-    fn open_compound(bytes: Bytes) -> Result<Self, Problem> {
+    fn open_compound(bytes: Bytes) -> Result<Self, WorkbookError> {
         let mut options = XlsOptions::default();
         options.max_cells = 10_000_000;
         match Xls::new_with_options(Cursor::new(bytes.clone()), options) {
             Ok(workbook) => Ok(Self::Xls(Box::new(workbook))),
-            Err(XlsError::Password) => Err(Problem::Password),
-            Err(XlsError::CellLimitExceeded { .. }) => Err(Problem::TooLarge(
+            Err(XlsError::Password) => Err(WorkbookError::Password),
+            Err(XlsError::CellLimitExceeded { .. }) => Err(WorkbookError::TooLarge(
                 "its sheets span more than 10 million cells",
             )),
             Err(_) if matches!(Xlsx::new(Cursor::new(bytes)), Err(XlsxError::Password)) => {
-                Err(Problem::Password)
+                Err(WorkbookError::Password)
             }
-            Err(_) => Err(Problem::Damaged),
+            Err(_) => Err(WorkbookError::Damaged),
         }
     }
 
@@ -112,7 +113,7 @@ impl Workbook {
     }
 
     /// The names of the sheets with cells, and whether they are visible.
-    fn sheets(&mut self) -> Result<Vec<(String, bool)>, Problem> {
+    fn sheets(&mut self) -> Result<Vec<(String, bool)>, WorkbookError> {
         let sheets = match self {
             Self::Xlsx(workbook, _) => workbook.sheets_metadata(),
             Self::Xls(workbook) => workbook.sheets_metadata(),
@@ -126,7 +127,7 @@ impl Workbook {
             .collect())
     }
 
-    pub(super) fn visible_sheets(&mut self) -> Result<Vec<String>, Problem> {
+    pub(super) fn visible_sheets(&mut self) -> Result<Vec<String>, WorkbookError> {
         Ok(self
             .sheets()?
             .into_iter()
@@ -135,7 +136,11 @@ impl Workbook {
     }
 
     /// Without a name, it reads the first visible sheet.
-    pub(super) fn rows(&mut self, name: Option<&str>, each: EachRow<'_>) -> Result<(), Problem> {
+    pub(super) fn rows(
+        &mut self,
+        name: Option<&str>,
+        each: SheetRowCallback<'_>,
+    ) -> Result<(), WorkbookError> {
         let sheets = self.sheets()?;
         let is_wanted = |(own, is_visible): &&(String, bool)| {
             name.map_or(*is_visible, |name| {
@@ -147,12 +152,12 @@ impl Workbook {
             .find(|(own, _)| Some(own.as_str()) == name)
             .or_else(|| sheets.iter().find(is_wanted))
         else {
-            return Err(Problem::NoSheet(
+            return Err(WorkbookError::NoSheet(
                 sheets.into_iter().map(|(name, _)| name).collect(),
             ));
         };
 
-        let mut rows = Rows {
+        let mut rows = SheetRowCollector {
             each,
             number: 0,
             cells: Vec::new(),
@@ -173,18 +178,18 @@ impl Workbook {
 }
 
 /// Unpacks all parts once and keeps nothing, because the sizes that an archive states may be wrong.
-fn survey(archive: &mut Archive, stored: u64) -> Result<Survey, Problem> {
+fn survey(archive: &mut WorkbookArchive, stored: u64) -> Result<ArchiveSurvey, WorkbookError> {
     const STEP: u64 = 1 << 18;
     /// Longer than the words that are searched, which may cross the end of a step.
     const OVERLAP: usize = 32;
 
-    let (mut survey, mut total) = (Survey::default(), 0);
+    let (mut survey, mut total) = (ArchiveSurvey::default(), 0);
     for at in 0..archive.len() {
         if archive.by_index_raw(at).is_ok_and(|part| part.encrypted()) {
-            return Err(Problem::Password);
+            return Err(WorkbookError::Password);
         }
 
-        let mut part = archive.by_index(at).map_err(|_| Problem::Damaged)?;
+        let mut part = archive.by_index(at).map_err(|_| WorkbookError::Damaged)?;
         let name = String::from_utf8_lossy(part.name_raw()).to_ascii_lowercase();
         let (mut bytes, mut size) = (Vec::new(), 0);
         loop {
@@ -192,17 +197,17 @@ fn survey(archive: &mut Archive, stored: u64) -> Result<Survey, Problem> {
                 .by_ref()
                 .take(STEP)
                 .read_to_end(&mut bytes)
-                .map_err(|_| Problem::Damaged)? as u64;
+                .map_err(|_| WorkbookError::Damaged)? as u64;
             (total, size) = (total + read, size + read);
             if total > (32 << 20) + 100 * stored {
-                return Err(Problem::TooLarge(
+                return Err(WorkbookError::TooLarge(
                     "it unpacks to more than 100 times its size",
                 ));
             }
             if size > 512 << 20
                 && (name.ends_with("sharedstrings.xml") || name.ends_with("styles.xml"))
             {
-                return Err(Problem::TooLarge(
+                return Err(WorkbookError::TooLarge(
                     "its texts or its styles have more than 512 MiB",
                 ));
             }
@@ -223,23 +228,23 @@ fn survey(archive: &mut Archive, stored: u64) -> Result<Survey, Problem> {
 }
 
 /// Collects the cells of a sheet to rows.
-pub(super) struct Rows<'a> {
-    each: EachRow<'a>,
+pub(super) struct SheetRowCollector<'a> {
+    each: SheetRowCallback<'a>,
     number: u32,
     cells: Vec<SheetCell>,
     size: usize,
 }
 
-impl Rows<'_> {
+impl SheetRowCollector<'_> {
     /// Adds the next cell. Returns whether more are wanted.
-    pub(super) fn push(&mut self, row: u32, cell: SheetCell) -> Result<bool, Problem> {
+    pub(super) fn push(&mut self, row: u32, cell: SheetCell) -> Result<bool, WorkbookError> {
         if row >= SHEET_ROWS || cell.column.max(cell.last_column) >= SHEET_COLUMNS {
-            return Err(Problem::TooLarge(
+            return Err(WorkbookError::TooLarge(
                 "a cell is beyond column XFD or row 16,777,216",
             ));
         }
         if row < self.number {
-            return Err(Problem::Damaged);
+            return Err(WorkbookError::Damaged);
         }
         if row > self.number && !self.flush()? {
             return Ok(false);
@@ -254,7 +259,7 @@ impl Rows<'_> {
         }
     }
 
-    fn flush(&mut self) -> Result<bool, Problem> {
+    fn flush(&mut self) -> Result<bool, WorkbookError> {
         let goes_on = self.cells.is_empty() || (self.each)(self.number, &self.cells)?;
         self.cells.clear();
         self.size = 0;
@@ -263,9 +268,9 @@ impl Rows<'_> {
 }
 
 /// The ends of the merged areas, by their first cells.
-struct Areas(HashMap<(u32, u32), (u32, u32)>);
+struct MergedAreas(HashMap<(u32, u32), (u32, u32)>);
 
-impl Areas {
+impl MergedAreas {
     fn new(areas: Vec<Dimensions>) -> Self {
         Self(
             areas
@@ -275,7 +280,7 @@ impl Areas {
         )
     }
 
-    fn cell(&self, position: (u32, u32), value: Value) -> SheetCell {
+    fn cell(&self, position: (u32, u32), value: SheetValue) -> SheetCell {
         let (last_row, last_column) = self.0.get(&position).copied().unwrap_or(position);
         SheetCell {
             column: position.1,
@@ -286,17 +291,17 @@ impl Areas {
     }
 }
 
-fn value(data: Data) -> Option<Value> {
+fn value(data: Data) -> Option<SheetValue> {
     Some(match data {
         Data::String(text) if text.is_empty() => return None,
-        Data::String(text) | Data::DurationIso(text) => Value::Text(text),
-        Data::Int(number) => Value::Number(number as f64),
-        Data::Float(number) => Value::Number(number),
-        Data::Bool(value) => Value::Boolean(value),
-        Data::DateTime(days) if days.is_duration() => Value::Duration(days.as_f64()),
-        Data::DateTime(days) => Value::Serial(days.as_f64()),
-        Data::DateTimeIso(text) => Value::Iso(text),
-        Data::Error(error) => Value::Error(error.to_string()),
+        Data::String(text) | Data::DurationIso(text) => SheetValue::Text(text),
+        Data::Int(number) => SheetValue::Number(number as f64),
+        Data::Float(number) => SheetValue::Number(number),
+        Data::Bool(value) => SheetValue::Boolean(value),
+        Data::DateTime(days) if days.is_duration() => SheetValue::Duration(days.as_f64()),
+        Data::DateTime(days) => SheetValue::Serial(days.as_f64()),
+        Data::DateTimeIso(text) => SheetValue::Iso(text),
+        Data::Error(error) => SheetValue::Error(error.to_string()),
         Data::Empty => return None,
     })
 }
@@ -304,27 +309,27 @@ fn value(data: Data) -> Option<Value> {
 /// Returns whether all cells were wanted.
 fn xlsx_cells(
     workbook: &mut Xlsx<Cursor<Bytes>>,
-    survey: Survey,
+    survey: ArchiveSurvey,
     name: &str,
-    rows: &mut Rows<'_>,
-) -> Result<bool, Problem> {
+    rows: &mut SheetRowCollector<'_>,
+) -> Result<bool, WorkbookError> {
     let areas = if survey.has_merged_cells {
         workbook
             .merge_cells_by_sheet_name(name)
-            .map_err(|_| Problem::Damaged)?
+            .map_err(|_| WorkbookError::Damaged)?
     } else {
         Vec::new()
     };
     let (areas, mut cells) = (
-        Areas::new(areas),
+        MergedAreas::new(areas),
         workbook
             .worksheet_cells_reader(name)
-            .map_err(|_| Problem::Damaged)?,
+            .map_err(|_| WorkbookError::Damaged)?,
     );
 
     while let Some(cell) = cells
         .next_cell_with_formula_metadata()
-        .map_err(|_| Problem::Damaged)?
+        .map_err(|_| WorkbookError::Damaged)?
     {
         let data = Data::from(cell.value);
         let is_zero = matches!(&data, Data::Float(number) if *number == 0.0)
@@ -332,7 +337,7 @@ fn xlsx_cells(
         let has_no_value =
             cell.formula.is_some() && (data == Data::Empty || is_zero && survey.is_not_calculated);
         let value = if has_no_value {
-            Some(Value::Error(NO_VALUE.to_owned()))
+            Some(SheetValue::Error(NO_VALUE.to_owned()))
         } else {
             value(data)
         };
@@ -351,19 +356,19 @@ fn xlsx_cells(
 fn xls_cells(
     workbook: &mut Xls<Cursor<Bytes>>,
     name: &str,
-    rows: &mut Rows<'_>,
-) -> Result<bool, Problem> {
-    let areas = Areas::new(
+    rows: &mut SheetRowCollector<'_>,
+) -> Result<bool, WorkbookError> {
+    let areas = MergedAreas::new(
         workbook
             .merge_cells_by_sheet_name(name)
-            .map_err(|_| Problem::Damaged)?,
+            .map_err(|_| WorkbookError::Damaged)?,
     );
     let cells = workbook
         .worksheet_range(name)
-        .map_err(|_| Problem::Damaged)?;
+        .map_err(|_| WorkbookError::Damaged)?;
     let formulas = workbook
         .worksheet_formula(name)
-        .map_err(|_| Problem::Damaged)?;
+        .map_err(|_| WorkbookError::Damaged)?;
 
     let (top, left) = cells.start().unwrap_or_default();
     let cells = || {
@@ -387,7 +392,7 @@ fn xls_cells(
             && is_empty(data)
             && formula(position).is_some_and(|formula| !formula.contains("\"\""));
         let value = if has_no_value {
-            Some(Value::Error(NO_VALUE.to_owned()))
+            Some(SheetValue::Error(NO_VALUE.to_owned()))
         } else {
             value(data.clone())
         };

@@ -1,17 +1,19 @@
 //! Converts a piece of text to batches, one after another.
 
-use super::frame::Span;
-use super::{MAX_RAW, Marks, Refusal, TextFile, TextFormat, TextPiece};
-use crate::convert::{Cells, build};
-use crate::path_columns::Constant;
+use super::frame::RecordSpan;
+use super::{MAX_RAW, RecordRejection, SpecialBytes, TextFile, TextFormat, TextPiece};
+use crate::convert::{ColumnCells, build};
+use crate::path_columns::ConstantColumn;
 use crate::shapes::{file_cells, notation};
 use arrow::buffer::Buffer;
 use memchr::{memchr, memchr_iter};
 use runi_io::StorageError;
 use runi_io::batches::batch_of;
-use runi_io::cell::Cell;
-use runi_io::rows::{CellFailures, Chunk, Malformed, RawCell, RawRecords, Rows, Unpack};
-use runi_io::source::{Decoded, Drift, Piece, even_batch_rows};
+use runi_io::cell::CellSpan;
+use runi_io::rows::{
+    CellFailures, MalformedRecord, RawCell, RawRecords, RowBatch, SourceChunk, UnpackRecord,
+};
+use runi_io::source::{DecodedBatch, SchemaDrift, SourcePiece, even_batch_rows};
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -21,16 +23,16 @@ pub(super) struct TextBatches<F> {
     /// The first record of the next batch.
     next: usize,
     /// Determined together with the first batch.
-    checked: Option<Checked>,
+    checked: Option<TextValidity>,
     /// The cells of a batch, row by row.
-    cells: Vec<Cell>,
+    cells: Vec<CellSpan>,
 }
 
 #[derive(Clone, Copy)]
-struct Checked {
+struct TextValidity {
     /// Whether the whole piece is UTF-8 without NUL bytes, or the format checks this.
     is_text: bool,
-    marks: Marks,
+    marks: SpecialBytes,
 }
 
 impl<F: TextFormat> TextBatches<F> {
@@ -43,18 +45,18 @@ impl<F: TextFormat> TextBatches<F> {
         }
     }
 
-    fn check(&mut self) -> Checked {
+    fn check(&mut self) -> TextValidity {
         let piece = &self.piece;
         *self
             .checked
             .get_or_insert_with(|| match piece.file.format.is_binary() {
-                true => Checked {
+                true => TextValidity {
                     is_text: true,
-                    marks: Marks::default(),
+                    marks: SpecialBytes::default(),
                 },
-                false => Checked {
+                false => TextValidity {
                     is_text: is_text(&piece.data),
-                    marks: Marks {
+                    marks: SpecialBytes {
                         quotes: piece.quotes,
                         returns: has_bare_return(&piece.data),
                     },
@@ -63,13 +65,13 @@ impl<F: TextFormat> TextBatches<F> {
     }
 }
 
-impl<F: TextFormat> Piece for TextBatches<F> {
+impl<F: TextFormat> SourcePiece for TextBatches<F> {
     fn seq(&self) -> u64 {
         self.piece.seq
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
-        let Checked {
+    fn next_batch(&mut self) -> Result<Option<DecodedBatch>, StorageError> {
+        let TextValidity {
             is_text: all_text,
             marks,
         } = self.check();
@@ -110,8 +112,10 @@ impl<F: TextFormat> Piece for TextBatches<F> {
                 None => piece.file.file.invalid_text().into(),
             };
             match refusal {
-                Refusal::Malformed(reason) => malformed.push(piece.malformed(record, reason)),
-                Refusal::Drift { contract, drift } => {
+                RecordRejection::Malformed(reason) => {
+                    malformed.push(piece.malformed(record, reason))
+                }
+                RecordRejection::Drift { contract, drift } => {
                     return Err(piece.drifted(record, contract, &drift));
                 }
             }
@@ -120,7 +124,7 @@ impl<F: TextFormat> Piece for TextBatches<F> {
         }
 
         let (rows, failures) = piece.batch(first, spans.len(), &rejected, cells)?;
-        Ok(Some(Decoded {
+        Ok(Some(DecodedBatch {
             rows,
             failures,
             malformed,
@@ -145,8 +149,8 @@ impl<F: TextFormat> TextPiece<F> {
         first: usize,
         records: usize,
         malformed: &[u32],
-        cells: &[Cell],
-    ) -> Result<(Rows, Vec<CellFailures>), StorageError> {
+        cells: &[CellSpan],
+    ) -> Result<(RowBatch, Vec<CellFailures>), StorageError> {
         let schema = &self.shared.schema;
         let rows = records - malformed.len();
         let (data, quote) = (Buffer::from(self.data.clone()), self.file.format.quote());
@@ -154,7 +158,7 @@ impl<F: TextFormat> TextPiece<F> {
         let mut arrays = Vec::with_capacity(schema.fields().len());
         let mut failures = Vec::new();
         for (column, field) in schema.fields().iter().enumerate() {
-            let cells = Cells {
+            let cells = ColumnCells {
                 data: &data,
                 cells,
                 width: schema.fields().len(),
@@ -168,7 +172,7 @@ impl<F: TextFormat> TextPiece<F> {
             ) {
                 (None, Some(own)) => notation::build(own, field.data_type(), &cells)?,
                 (Some(text), _) => {
-                    Constant::new(field.data_type(), text.as_deref())?.repeat(rows)?
+                    ConstantColumn::new(field.data_type(), text.as_deref())?.repeat(rows)?
                 }
                 (None, None) => build(field.data_type(), &cells)?,
             };
@@ -176,7 +180,7 @@ impl<F: TextFormat> TextPiece<F> {
             failures.extend(built.failures.map(|rows| CellFailures { column, rows }));
         }
 
-        let batch = batch_of(Arc::clone(schema), arrays, rows).map_err(StorageError::engine(
+        let batch = batch_of(Arc::clone(schema), arrays, rows).map_err(StorageError::context(
             format!("cannot build a batch of source `{}`", self.shared.source),
         ))?;
         let valid_records = (!malformed.is_empty()).then(|| {
@@ -191,19 +195,19 @@ impl<F: TextFormat> TextPiece<F> {
             first,
             valid_records,
         };
-        let chunk = Chunk {
+        let chunk = SourceChunk {
             source: Arc::clone(&self.shared.source),
             file: Arc::clone(&self.file.file.name),
             raw: Box::new(raw),
         };
-        Ok((Rows::from_chunk(batch, chunk), failures))
+        Ok((RowBatch::from_chunk(batch, chunk), failures))
     }
 
-    fn span(&self, record: usize) -> Span {
+    fn span(&self, record: usize) -> RecordSpan {
         self.records
             .get(record)
             .copied()
-            .unwrap_or(Span { start: 0, end: 0 })
+            .unwrap_or(RecordSpan { start: 0, end: 0 })
     }
 
     fn number_of(&self, record: usize) -> u64 {
@@ -222,7 +226,7 @@ impl<F: TextFormat> TextPiece<F> {
         })
     }
 
-    fn drifted(&self, record: usize, contract: String, drift: &Drift) -> StorageError {
+    fn drifted(&self, record: usize, contract: String, drift: &SchemaDrift) -> StorageError {
         let place = self.known_line(record).map_or_else(
             || format!("record {}", self.number_of(record)),
             |line| format!("line {line}"),
@@ -235,7 +239,7 @@ impl<F: TextFormat> TextPiece<F> {
         }
     }
 
-    fn malformed(&self, record: usize, error: String) -> Malformed {
+    fn malformed(&self, record: usize, error: String) -> MalformedRecord {
         let bytes = self.span(record).slice(&self.data);
         let cells = |record| {
             self.file
@@ -251,7 +255,7 @@ impl<F: TextFormat> TextPiece<F> {
             Cow::Borrowed(bytes)
         };
         let start = text.get(..text.len().min(MAX_RAW)).unwrap_or_default();
-        Malformed {
+        MalformedRecord {
             file: Arc::clone(&self.file.file.name),
             number: self.number_of(record),
             line: self.known_line(record),
@@ -302,7 +306,7 @@ impl<F: TextFormat> RawRecords for TextRecords<F> {
             .into()
     }
 
-    fn unpack(&self) -> Unpack {
+    fn unpack(&self) -> UnpackRecord {
         let file = Arc::clone(&self.piece.file);
         Arc::new(move |record| file.cells(record))
     }

@@ -26,12 +26,12 @@ pub(crate) enum Framing {
 
 /// The position of a record, without its line end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Span {
+pub struct RecordSpan {
     pub start: u32,
     pub end: u32,
 }
 
-impl Span {
+impl RecordSpan {
     pub fn slice(self, data: &[u8]) -> &[u8] {
         data.get(self.start as usize..self.end as usize)
             .unwrap_or_default()
@@ -40,8 +40,8 @@ impl Span {
 
 /// A record that is malformed regardless of its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Broken {
-    /// The index in [`Framed::records`].
+pub(super) struct BrokenRecord {
+    /// The index in [`FramedRecords::records`].
     pub(super) record: usize,
     /// A phrase that continues "the record …".
     pub(super) reason: &'static str,
@@ -53,10 +53,10 @@ const TOO_LONG: &str = "is longer than 16 MiB";
 
 /// The records of a part of a file.
 #[derive(Debug, Default)]
-pub(super) struct Framed {
+pub(super) struct FramedRecords {
     /// Complete records, including malformed ones.
-    pub(super) records: Vec<Span>,
-    pub(super) broken: Vec<Broken>,
+    pub(super) records: Vec<RecordSpan>,
+    pub(super) broken: Vec<BrokenRecord>,
     /// The end of the last record. The caller must pass the remaining bytes again, together with more data.
     pub(super) consumed: usize,
     /// The number of line ends in these bytes.
@@ -66,7 +66,7 @@ pub(super) struct Framed {
     empty_lines: bool,
 }
 
-impl Framed {
+impl FramedRecords {
     fn push(&mut self, data: &[u8], start: usize, mut end: usize) {
         // A program that converts line ends twice writes several carriage returns.
         while end > start && data.get(end - 1) == Some(&b'\r') {
@@ -74,12 +74,12 @@ impl Framed {
         }
         if end > start || self.empty_lines {
             if end - start > MAX_RECORD {
-                self.broken.push(Broken {
+                self.broken.push(BrokenRecord {
                     record: self.records.len(),
                     reason: TOO_LONG,
                 });
             }
-            self.records.push(Span {
+            self.records.push(RecordSpan {
                 start: start as u32,
                 end: end as u32,
             });
@@ -104,7 +104,7 @@ impl Framed {
         let before = (self.records.len(), self.broken.len());
         self.push(data, start, end);
         if self.records.len() > before.0 && self.broken.len() == before.1 {
-            self.broken.push(Broken {
+            self.broken.push(BrokenRecord {
                 record: before.0,
                 reason,
             });
@@ -149,14 +149,14 @@ impl Framer {
     }
 
     /// Finds the complete records of `data[from..]`. With `eof`, the last record does not need a line end.
-    pub(super) fn frame(&mut self, data: &[u8], from: usize, eof: bool) -> Framed {
+    pub(super) fn frame(&mut self, data: &[u8], from: usize, eof: bool) -> FramedRecords {
         if self.framing == Framing::Lengths {
             return by_length(data, from);
         }
 
-        let mut framed = Framed {
+        let mut framed = FramedRecords {
             empty_lines: self.empty_lines,
-            ..Framed::default()
+            ..FramedRecords::default()
         };
         let mut start = from;
         if self.skipping {
@@ -219,7 +219,7 @@ impl Framer {
         eof: bool,
         delimiter: u8,
         quote: u8,
-        framed: &mut Framed,
+        framed: &mut FramedRecords,
     ) -> usize {
         let (mut start, mut at) = (from, from);
         // The end of the first line of a record is only searched if it is needed, and once for each record.
@@ -267,7 +267,7 @@ impl Framer {
 
             let reason = match closed {
                 _ if scanned - start > MAX_RECORD => TOO_LONG,
-                Some(Closed {
+                Some(ClosingQuote {
                     ends_cell: true, ..
                 }) => {
                     at = scanned + 1;
@@ -307,19 +307,19 @@ impl Framer {
     }
 }
 
-fn by_length(data: &[u8], from: usize) -> Framed {
-    let mut framed = Framed {
+fn by_length(data: &[u8], from: usize) -> FramedRecords {
+    let mut framed = FramedRecords {
         consumed: from,
-        ..Framed::default()
+        ..FramedRecords::default()
     };
     while let Some(end) = row_end(data, framed.consumed) {
         if end - framed.consumed > MAX_RECORD {
-            framed.broken.push(Broken {
+            framed.broken.push(BrokenRecord {
                 record: framed.records.len(),
                 reason: TOO_LONG,
             });
         }
-        framed.records.push(Span {
+        framed.records.push(RecordSpan {
             start: framed.consumed as u32,
             end: end as u32,
         });
@@ -329,14 +329,20 @@ fn by_length(data: &[u8], from: usize) -> Framed {
 }
 
 /// The closing quote of a cell.
-struct Closed {
+struct ClosingQuote {
     at: usize,
     /// Whether a delimiter or a line end follows.
     ends_cell: bool,
 }
 
 /// Finds the closing quote of a cell whose text starts at `from`. `None` if there is none, or if more bytes are needed to know what follows.
-fn closing(data: &[u8], from: usize, delimiter: u8, quote: u8, complete: bool) -> Option<Closed> {
+fn closing(
+    data: &[u8],
+    from: usize,
+    delimiter: u8,
+    quote: u8,
+    complete: bool,
+) -> Option<ClosingQuote> {
     let mut at = from;
     loop {
         let hit = at + memchr(quote, data.get(at..)?)?;
@@ -346,7 +352,7 @@ fn closing(data: &[u8], from: usize, delimiter: u8, quote: u8, complete: bool) -
             continue;
         }
         if rest.first() == Some(&delimiter) {
-            return Some(Closed {
+            return Some(ClosingQuote {
                 at: hit,
                 ends_cell: true,
             });
@@ -357,7 +363,7 @@ fn closing(data: &[u8], from: usize, delimiter: u8, quote: u8, complete: bool) -
         }
         return match rest.first() {
             None if !complete => None,
-            next => Some(Closed {
+            next => Some(ClosingQuote {
                 at: hit,
                 ends_cell: next.is_none_or(|next| *next == b'\n'),
             }),
@@ -483,7 +489,7 @@ mod tests {
             (1, 1, long.len())
         );
         let rest = framer.frame(b"xxx\nnext\n", 0, true);
-        assert_eq!(rest.records, [Span { start: 4, end: 8 }]);
+        assert_eq!(rest.records, [RecordSpan { start: 4, end: 8 }]);
         assert_eq!(rest.lines, 2);
     }
 }

@@ -1,11 +1,11 @@
 //! Reads a file, and decompresses, counts and hashes its bytes at the same time.
 
-use crate::shapes::Conversion;
+use crate::shapes::LineConversion;
 use flate2::bufread::MultiGzDecoder;
 use runi_io::StorageError;
 use runi_io::digests::digest;
-use runi_io::source::{DataFile, InputFile, Reader};
-use runi_model::ir::{Compression, Shape};
+use runi_io::source::{BlobReader, DataFile, InputFile};
+use runi_model::ir::{Compression, FileOptions};
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ const COMPRESSED_BUFFER: usize = 1 << 18;
 
 /// Counts and hashes the stored bytes.
 struct HashedReader {
-    reader: Reader,
+    reader: BlobReader,
     hasher: Box<blake3::Hasher>,
     bytes: u64,
     /// The number of bytes that were read of all files of the source.
@@ -33,7 +33,7 @@ impl Read for HashedReader {
     }
 }
 
-enum Decoder {
+enum Decompressor {
     Plain(HashedReader),
     Gzip(Box<MultiGzDecoder<BufReader<HashedReader>>>),
     Zstd(zstd::stream::read::Decoder<'static, BufReader<HashedReader>>),
@@ -42,7 +42,7 @@ enum Decoder {
 /// Each gzip file starts with these bytes (RFC 1952).
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-impl Read for Decoder {
+impl Read for Decompressor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain(reader) => reader.read(buffer),
@@ -79,7 +79,7 @@ fn invalid(compression: &str, error: io::Error) -> io::Error {
 /// When the file cannot be opened. If the compressed data is invalid, the reader returns [`io::ErrorKind::InvalidData`].
 pub fn decompressed(path: &Path) -> Result<Box<dyn Read>, StorageError> {
     let file = DataFile::at(path, Compression::Auto)?;
-    let input = Input::open(&file.name, &file, &Arc::default())?;
+    let input = TextInput::open(&file.name, &file, &Arc::default())?;
     Ok(Box::new(input.decoder))
 }
 
@@ -87,19 +87,19 @@ pub fn decompressed(path: &Path) -> Result<Box<dyn Read>, StorageError> {
 ///
 /// # Errors
 /// When the file cannot be opened.
-pub fn converted(path: &Path, shape: &Shape) -> Result<Box<dyn Read>, StorageError> {
+pub fn open_converted(path: &Path, shape: &FileOptions) -> Result<Box<dyn Read>, StorageError> {
     if shape.is_plain() {
         return decompressed(path);
     }
     let file = DataFile::at(path, Compression::Auto)?;
-    Ok(Box::new(Input::open(
+    Ok(Box::new(TextInput::open(
         &"sample".into(),
         &file.with_reading(|reading| reading.shape = shape.clone()),
         &Arc::default(),
     )?))
 }
 
-impl Read for Input {
+impl Read for TextInput {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut bytes = Vec::new();
         self.append(&mut bytes, buffer.len())
@@ -112,19 +112,19 @@ impl Read for Input {
 #[cfg(feature = "xlsx")]
 pub(crate) fn whole(source: &str, file: &DataFile, limit: usize) -> Result<Vec<u8>, StorageError> {
     let mut bytes = Vec::new();
-    Input::open(&source.into(), file, &Arc::default())?.append_stored(&mut bytes, limit)?;
+    TextInput::open(&source.into(), file, &Arc::default())?.append_stored(&mut bytes, limit)?;
     Ok(bytes)
 }
 
 /// An open text file.
-pub(super) struct Input {
-    decoder: Decoder,
-    conversion: Option<Box<Conversion>>,
+pub(super) struct TextInput {
+    decoder: Decompressor,
+    conversion: Option<Box<LineConversion>>,
     file: DataFile,
     source: Arc<str>,
 }
 
-impl Input {
+impl TextInput {
     /// Adds the number of stored bytes to `done` while they are read.
     pub(super) fn open(
         source: &Arc<str>,
@@ -141,7 +141,7 @@ impl Input {
 
         let decoder = match file.compression {
             // An empty file is not valid gzip or zstd, but simply has no records.
-            _ if file.bytes == 0 => Decoder::Plain(reader),
+            _ if file.bytes == 0 => Decompressor::Plain(reader),
             Compression::Gzip => {
                 let mut reader = buffered(reader);
                 let start = reader
@@ -158,18 +158,18 @@ impl Input {
                         message,
                     });
                 }
-                Decoder::Gzip(Box::new(MultiGzDecoder::new(reader)))
+                Decompressor::Gzip(Box::new(MultiGzDecoder::new(reader)))
             }
             Compression::Zstd => {
                 let decoder = zstd::stream::read::Decoder::with_buffer(buffered(reader));
-                Decoder::Zstd(decoder.map_err(StorageError::io("read", &*file.name))?)
+                Decompressor::Zstd(decoder.map_err(StorageError::io("read", &*file.name))?)
             }
-            Compression::Auto | Compression::None => Decoder::Plain(reader),
+            Compression::Auto | Compression::None => Decompressor::Plain(reader),
         };
 
         Ok(Self {
             decoder,
-            conversion: Conversion::of(source, file),
+            conversion: LineConversion::of(source, file),
             file: file.clone(),
             source: Arc::clone(source),
         })
@@ -191,8 +191,8 @@ impl Input {
     fn append_stored(&mut self, buffer: &mut Vec<u8>, n: usize) -> Result<usize, StorageError> {
         let result = self.decoder.by_ref().take(n as u64).read_to_end(buffer);
         result.map_err(|error| match self.decoder {
-            Decoder::Plain(_) => StorageError::io("read", &*self.file.name)(error),
-            Decoder::Gzip(_) | Decoder::Zstd(_) => StorageError::BadInput {
+            Decompressor::Plain(_) => StorageError::io("read", &*self.file.name)(error),
+            Decompressor::Gzip(_) | Decompressor::Zstd(_) => StorageError::BadInput {
                 source_name: self.source.to_string(),
                 file: self.file.name.to_string(),
                 message: error.to_string(),
@@ -203,9 +203,9 @@ impl Input {
     /// Reads the bytes that the decoder has ignored, because the digest covers the whole file.
     pub(super) fn close(self, records: u64) -> Result<InputFile, StorageError> {
         let mut reader = match self.decoder {
-            Decoder::Plain(reader) => reader,
-            Decoder::Gzip(decoder) => decoder.into_inner().into_inner(),
-            Decoder::Zstd(decoder) => decoder.finish().into_inner(),
+            Decompressor::Plain(reader) => reader,
+            Decompressor::Gzip(decoder) => decoder.into_inner().into_inner(),
+            Decompressor::Zstd(decoder) => decoder.finish().into_inner(),
         };
         io::copy(&mut reader, &mut io::sink())
             .map_err(StorageError::io("read", &*self.file.name))?;

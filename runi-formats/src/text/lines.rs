@@ -9,11 +9,11 @@ const STRIDE: usize = 4096;
 
 /// The number of line ends before each stride of a piece.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
+pub(super) struct LineCounts {
     before: OnceLock<Vec<u64>>,
 }
 
-impl Lines {
+impl LineCounts {
     /// The number of line ends in `data` before `offset`. Every call must pass the same `data`.
     pub(super) fn before(&self, data: &[u8], offset: usize) -> u64 {
         let offset = offset.min(data.len());
@@ -52,7 +52,7 @@ mod tests {
                     }
                 })
                 .collect();
-            let lines = Lines::default();
+            let lines = LineCounts::default();
             let mut expected = 0;
             for offset in 0..=length {
                 assert_eq!(
@@ -63,6 +63,6 @@ mod tests {
                 expected += u64::from(data.get(offset) == Some(&b'\n'));
             }
         }
-        assert_eq!(Lines::default().before(b"\n\n", 99), 2);
+        assert_eq!(LineCounts::default().before(b"\n\n", 99), 2);
     }
 }

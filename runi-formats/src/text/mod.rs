@@ -9,24 +9,25 @@ mod input;
 mod lines;
 
 pub(crate) use frame::Framing;
-pub use frame::Span;
+pub use frame::RecordSpan;
 #[cfg(feature = "xlsx")]
 pub(crate) use input::whole;
-pub use input::{converted, decompressed};
+pub use input::{decompressed, open_converted};
 
 use crate::detect::explain;
 use crate::path_columns::PathValues;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use bytes::Bytes;
 use decode::TextBatches;
-use frame::{Broken, Framer};
-use input::Input;
-use lines::Lines;
+use frame::{BrokenRecord, Framer};
+use input::TextInput;
+use lines::LineCounts;
 use runi_io::StorageError;
-use runi_io::cell::Cell;
+use runi_io::cell::CellSpan;
 use runi_io::rows::RawCell;
 use runi_io::source::{
-    DataFile, Drift, InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec,
+    DataFile, InputFile, OpenSource, ReadOptions, SchemaDrift, SourcePiece, SourceReader,
+    SourceSpec,
 };
 use runi_model::lock;
 use std::fmt;
@@ -35,7 +36,7 @@ use std::sync::{Arc, Mutex};
 
 /// Bytes that occur in a piece. Without them, its records are easier to split.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Marks {
+pub struct SpecialBytes {
     pub(crate) quotes: bool,
     /// Carriage returns that are not part of a line end.
     pub(crate) returns: bool,
@@ -43,14 +44,17 @@ pub struct Marks {
 
 /// Why a record is not a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
+pub enum RecordRejection {
     /// A phrase that continues "the record …".
     Malformed(String),
     /// The contract does not allow the columns of the record, so the run fails.
-    Drift { contract: String, drift: Drift },
+    Drift {
+        contract: String,
+        drift: SchemaDrift,
+    },
 }
 
-impl From<String> for Refusal {
+impl From<String> for RecordRejection {
     fn from(reason: String) -> Self {
         Self::Malformed(reason)
     }
@@ -62,10 +66,10 @@ pub trait TextFormat: fmt::Debug + Send + Sync + 'static {
     fn split(
         &self,
         data: &[u8],
-        span: Span,
-        marks: Marks,
-        cells: &mut Vec<Cell>,
-    ) -> Result<(), Refusal>;
+        span: RecordSpan,
+        marks: SpecialBytes,
+        cells: &mut Vec<CellSpan>,
+    ) -> Result<(), RecordRejection>;
 
     /// The original cells of a record.
     fn raw(&self, record: &[u8]) -> Vec<RawCell>;
@@ -90,7 +94,7 @@ pub trait TextFormat: fmt::Debug + Send + Sync + 'static {
     }
 
     /// The drift that was found while records were split.
-    fn late_drift(&self) -> Vec<Drift> {
+    fn late_drift(&self) -> Vec<SchemaDrift> {
         Vec::new()
     }
 }
@@ -109,7 +113,7 @@ pub(crate) struct TextFile<F> {
 
 /// Data that all pieces of a source share.
 #[derive(Debug)]
-struct Shared {
+struct SharedTextState {
     source: Arc<str>,
     schema: SchemaRef,
     batch_rows: usize,
@@ -120,16 +124,16 @@ pub(crate) struct TextReader<F> {
     files: Vec<Arc<TextFile<F>>>,
     framing: Framing,
     chunk_bytes: usize,
-    shared: Arc<Shared>,
+    shared: Arc<SharedTextState>,
     /// The stored bytes that were read so far.
     done: Arc<AtomicU64>,
     /// The stored size of all files.
     total: u64,
-    state: Mutex<ReadState<F>>,
+    state: Mutex<TextReadState<F>>,
     pub(crate) has_unique_keys: bool,
 }
 
-struct ReadState<F> {
+struct TextReadState<F> {
     next_file: usize,
     next_seq: u64,
     current: Option<FileCursor<F>>,
@@ -139,7 +143,7 @@ struct ReadState<F> {
 /// The file that is being split.
 struct FileCursor<F> {
     file: Arc<TextFile<F>>,
-    input: Input,
+    input: TextInput,
     framer: Framer,
     /// The start of a record that is not complete yet.
     incomplete: Vec<u8>,
@@ -155,18 +159,18 @@ struct FileCursor<F> {
 /// A piece of whole records of one file.
 #[derive(Debug)]
 struct TextPiece<F> {
-    shared: Arc<Shared>,
+    shared: Arc<SharedTextState>,
     file: Arc<TextFile<F>>,
     seq: u64,
     data: Bytes,
-    records: Vec<Span>,
-    broken: Vec<Broken>,
+    records: Vec<RecordSpan>,
+    broken: Vec<BrokenRecord>,
     quotes: bool,
     /// The number of records in the file before this piece.
     records_before: u64,
     /// The number of line ends in the file before `data`.
     lines_before: u64,
-    lines: Lines,
+    lines: LineCounts,
 }
 
 impl<F: TextFormat> TextReader<F> {
@@ -177,7 +181,7 @@ impl<F: TextFormat> TextReader<F> {
         framing: Framing,
         options: &ReadOptions,
     ) -> Self {
-        let shared = Shared {
+        let shared = SharedTextState {
             source: source.into(),
             batch_rows: options.rows_for(&schema),
             schema,
@@ -191,7 +195,7 @@ impl<F: TextFormat> TextReader<F> {
             chunk_bytes: options.chunk_bytes.clamp(1, 64 << 20),
             shared: Arc::new(shared),
             done: Arc::new(AtomicU64::new(0)),
-            state: Mutex::new(ReadState {
+            state: Mutex::new(TextReadState {
                 next_file: 0,
                 next_seq: 0,
                 current: None,
@@ -201,7 +205,7 @@ impl<F: TextFormat> TextReader<F> {
         }
     }
 
-    pub(crate) fn into_source(self, drift: Vec<Drift>) -> OpenSource {
+    pub(crate) fn into_source(self, drift: Vec<SchemaDrift>) -> OpenSource {
         OpenSource {
             schema: Arc::clone(&self.shared.schema),
             drift,
@@ -210,12 +214,15 @@ impl<F: TextFormat> TextReader<F> {
         }
     }
 
-    fn open_next(&self, state: &mut ReadState<F>) -> Result<Option<FileCursor<F>>, StorageError> {
+    fn open_next(
+        &self,
+        state: &mut TextReadState<F>,
+    ) -> Result<Option<FileCursor<F>>, StorageError> {
         let Some(file) = self.files.get(state.next_file) else {
             return Ok(None);
         };
         state.next_file += 1;
-        let input = Input::open(&self.shared.source, &file.file, &self.done)?;
+        let input = TextInput::open(&self.shared.source, &file.file, &self.done)?;
         let framer = Framer::new(self.framing);
         Ok(Some(FileCursor {
             input,
@@ -295,7 +302,7 @@ impl<F: TextFormat> TextReader<F> {
                 quotes: framed.quotes,
                 records_before,
                 lines_before,
-                lines: Lines::default(),
+                lines: LineCounts::default(),
             });
             return Ok((piece, eof));
         }
@@ -312,7 +319,7 @@ fn bom(data: &[u8], eof: bool) -> Option<usize> {
 }
 
 impl<F: TextFormat> SourceReader for TextReader<F> {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         let mut state = lock(&self.state);
         loop {
             if state.current.is_none() {
@@ -345,7 +352,7 @@ impl<F: TextFormat> SourceReader for TextReader<F> {
             .try_for_each(|file| file.file.check_unchanged(&self.shared.source))
     }
 
-    fn late_drift(&self) -> Vec<Drift> {
+    fn late_drift(&self) -> Vec<SchemaDrift> {
         let several = self.files.len() > 1;
         let drift_of = |file: &Arc<TextFile<F>>| {
             let name = Arc::clone(&file.file.name);
@@ -371,9 +378,9 @@ impl<F: TextFormat> SourceReader for TextReader<F> {
 
 /// The first records of a file. They determine its columns.
 #[derive(Debug, Default)]
-pub struct Head {
+pub struct FileHead {
     pub data: Vec<u8>,
-    pub records: Vec<Span>,
+    pub records: Vec<RecordSpan>,
     /// Why the first record is malformed. `None` if it is valid.
     pub(crate) broken: Option<&'static str>,
 }
@@ -387,11 +394,11 @@ pub(crate) fn head(
     file: &DataFile,
     framing: Framing,
     wanted: usize,
-) -> Result<Head, StorageError> {
+) -> Result<FileHead, StorageError> {
     const STEP: usize = 1 << 16;
     const ENOUGH: usize = 1 << 20;
 
-    let mut input = Input::open(&spec.name.into(), file, &Arc::new(AtomicU64::new(0)))?;
+    let mut input = TextInput::open(&spec.name.into(), file, &Arc::new(AtomicU64::new(0)))?;
     let mut data = Vec::new();
     loop {
         let step = STEP.max(data.len());
@@ -413,7 +420,7 @@ pub(crate) fn head(
                 .map(|broken| broken.reason);
             let mut records = framed.records;
             records.truncate(wanted);
-            return Ok(Head {
+            return Ok(FileHead {
                 data,
                 records,
                 broken,

@@ -1,15 +1,15 @@
 //! Converts the columns of a file to the fields of the contract.
 
-use super::{Fields, parts};
-use crate::convert::{Cells, ParsedColumn};
-use crate::path_columns::Constant;
+use super::{SourceFields, parts};
+use crate::convert::{ColumnCells, ParsedColumn};
+use crate::path_columns::ConstantColumn;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::kernels::cmp::distinct;
 use arrow::compute::{can_cast_types, cast, nullif};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use runi_io::batches::batch_of;
-use runi_io::cell::{Cell, Kind};
+use runi_io::cell::{CellKind, CellSpan};
 use runi_io::rows::{CellFailures, RawCell};
 use runi_io::{StorageError, json};
 use std::collections::HashMap;
@@ -23,13 +23,13 @@ enum ColumnSource {
     /// The same, if its texts are read like those of CSV.
     Text(usize),
     /// A partition column.
-    Constant(Constant),
+    Constant(ConstantColumn),
     Nothing,
 }
 
 /// Converts batches of one file to batches of the source.
 #[derive(Debug)]
-pub struct Layout {
+pub struct BatchLayout {
     schema: SchemaRef,
     origins: Vec<ColumnSource>,
     /// The indices of the required columns in the file, ascending.
@@ -38,13 +38,13 @@ pub struct Layout {
     pub(super) of_file: Vec<RawCell>,
 }
 
-impl Layout {
+impl BatchLayout {
     /// `file` is the schema of the file. `constants` contains the partition columns, which are not in the file, as text.
     ///
     /// # Errors
     /// When text cannot be converted to the type of a partition column.
     pub fn new(
-        fields: &Fields,
+        fields: &SourceFields,
         file: &Schema,
         constants: &HashMap<String, Option<String>>,
     ) -> Result<Self, StorageError> {
@@ -82,7 +82,8 @@ impl Layout {
             constants
                 .get(name)
                 .map_or(Ok(ColumnSource::Nothing), |text| {
-                    Constant::new(field.data_type(), text.as_deref()).map(ColumnSource::Constant)
+                    ConstantColumn::new(field.data_type(), text.as_deref())
+                        .map(ColumnSource::Constant)
                 })
         };
 
@@ -138,7 +139,7 @@ impl Layout {
 }
 
 fn cast_error<E: std::fmt::Display>() -> impl FnOnce(E) -> StorageError {
-    StorageError::engine("cannot cast a column to the type in the contract")
+    StorageError::context("cannot cast a column to the type in the contract")
 }
 
 /// As [`cast_exactly`], for texts. A cast of Arrow would round them.
@@ -149,21 +150,21 @@ fn parse(texts: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> 
         // No number or time is this long, and a cell has a maximum length.
         let text = if text.len() > 1024 { "?" } else { text };
         data.extend_from_slice(text.as_bytes());
-        Cell::new(Kind::Bare, data.len() - text.len(), data.len())
+        CellSpan::new(CellKind::Bare, data.len() - text.len(), data.len())
     };
 
-    let cells: Vec<Cell> = texts
+    let cells: Vec<CellSpan> = texts
         .as_string_view()
         .iter()
         .map(|text| {
             text.filter(|text| !text.is_empty())
-                .map_or(Cell::NULL, &mut cell)
+                .map_or(CellSpan::NULL, &mut cell)
         })
         .collect();
 
     crate::convert::build(
         ty,
-        &Cells {
+        &ColumnCells {
             data: &data.into(),
             cells: &cells,
             width: 1,

@@ -5,7 +5,7 @@ mod layout;
 mod parts;
 
 pub use guard::guarded;
-pub use layout::Layout;
+pub use layout::BatchLayout;
 
 use crate::encode::columns::substitute;
 use crate::path_columns;
@@ -17,30 +17,30 @@ use arrow::datatypes::{Field, Schema, SchemaRef};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use runi_io::StorageError;
 use runi_io::batches::{buffers, divide};
-use runi_io::rows::{Chunk, RawCell, RawRecords, Rows};
+use runi_io::rows::{RawCell, RawRecords, RowBatch, SourceChunk};
 use runi_io::source::drift::{self, ColumnMatch};
 use runi_io::source::{
-    DataFile, Decoded, Drift, InputFile, Piece, SourceSpec, content, contract_schema,
-    even_batch_rows,
+    DataFile, DecodedBatch, InputFile, SchemaDrift, SourcePiece, SourceSpec, content_digest,
+    contract_schema, even_batch_rows,
 };
 use runi_io::types::{from_arrow, to_arrow, widens};
 use runi_model::contract::Contract;
-use runi_model::ir::Format;
+use runi_model::ir::StorageFormat;
 use runi_model::types::DataType;
 use rustc_hash::FxHashSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Matches the columns of all files of a source with the contract.
-pub(crate) struct Columns<'a> {
+pub(crate) struct TypedColumns<'a> {
     spec: &'a SourceSpec<'a>,
     files: usize,
-    drift: Vec<Drift>,
+    drift: Vec<SchemaDrift>,
     /// The name and the schema of the first file.
     first: Option<(Arc<str>, SchemaRef)>,
 }
 
-impl<'a> Columns<'a> {
+impl<'a> TypedColumns<'a> {
     pub(crate) fn new(spec: &'a SourceSpec<'a>, files: &[DataFile]) -> Self {
         Self {
             spec,
@@ -55,7 +55,7 @@ impl<'a> Columns<'a> {
         &mut self,
         file: &DataFile,
         columns: &Schema,
-    ) -> Result<Option<Layout>, StorageError> {
+    ) -> Result<Option<BatchLayout>, StorageError> {
         let constants = path_columns::values(self.spec, file, |name| {
             columns.fields().find(name).is_some()
         });
@@ -65,7 +65,7 @@ impl<'a> Columns<'a> {
             }
             None => columns,
         };
-        let (fields, drift) = Fields::new(self.spec, &file.name, with_constants)?;
+        let (fields, drift) = SourceFields::new(self.spec, &file.name, with_constants)?;
 
         // The pages of a connector have the same name.
         let is_named = self.files > 1 && self.spec.location.plugin_connector().is_none();
@@ -85,7 +85,7 @@ impl<'a> Columns<'a> {
         }
 
         if self.spec.needs(&constants) {
-            Layout::new(&fields, columns, &constants)
+            BatchLayout::new(&fields, columns, &constants)
                 .map(|layout| Some(layout.with_cells(file_cells(file, &constants))))
         } else {
             Ok(None)
@@ -96,8 +96,8 @@ impl<'a> Columns<'a> {
     ///
     /// # Errors
     /// When the contract does not allow the drift.
-    pub(crate) fn finish(self) -> Result<(SchemaRef, Vec<Drift>), StorageError> {
-        let found = if matches!(self.spec.location.format, Format::Plugin(_)) {
+    pub(crate) fn finish(self) -> Result<(SchemaRef, Vec<SchemaDrift>), StorageError> {
+        let found = if matches!(self.spec.location.format, StorageFormat::Plugin(_)) {
             drift::of_plugin(self.spec, self.drift, self.files)
         } else {
             self.drift
@@ -113,22 +113,22 @@ impl<'a> Columns<'a> {
 
 /// The schema of a source, and the column name for each of its fields.
 #[derive(Debug)]
-pub struct Fields {
+pub struct SourceFields {
     pub schema: SchemaRef,
     pub columns: Vec<Option<String>>,
     /// Whether a column with texts can fill a field of any type. What plugins read often has no types, or only numbers.
     parses_texts: bool,
 }
 
-impl Fields {
+impl SourceFields {
     /// Matches the columns of a file or table with the contract. Without a contract, uses all columns.
     pub fn new(
         spec: &SourceSpec<'_>,
         shown: &str,
         source: &Schema,
-    ) -> Result<(Self, Vec<Drift>), StorageError> {
+    ) -> Result<(Self, Vec<SchemaDrift>), StorageError> {
         let bad = |message: String| spec.bad_input(shown, message);
-        let parses_texts = matches!(spec.location.format, Format::Plugin(_));
+        let parses_texts = matches!(spec.location.format, StorageFormat::Plugin(_));
         let mut seen = FxHashSet::default();
         if let Some(duplicate) = source
             .fields()
@@ -217,7 +217,7 @@ impl Fields {
     }
 }
 
-fn retyped(contract: &Contract, index: usize, column: &Field) -> Option<Drift> {
+fn retyped(contract: &Contract, index: usize, column: &Field) -> Option<SchemaDrift> {
     let field = contract.fields.get(index)?;
     let actual = from_arrow(column.data_type());
     if actual
@@ -230,7 +230,7 @@ fn retyped(contract: &Contract, index: usize, column: &Field) -> Option<Drift> {
         || column.data_type().to_string(),
         |actual| actual.to_string(),
     );
-    Some(Drift::Retyped {
+    Some(SchemaDrift::Retyped {
         field: field.name.clone(),
         declared: field.ty.to_string(),
         actual,
@@ -294,7 +294,7 @@ pub(crate) fn input_file(file: &DataFile, records: u64) -> Result<InputFile, Sto
     Ok(InputFile {
         path: file.name.to_string(),
         bytes: file.bytes,
-        digest: content(file)?,
+        digest: content_digest(file)?,
         records,
     })
 }
@@ -304,12 +304,12 @@ pub(crate) fn input_file(file: &DataFile, records: u64) -> Result<InputFile, Sto
 pub struct TypedFile {
     pub(crate) source: Arc<str>,
     pub(crate) shown: Arc<str>,
-    pub(crate) layout: Layout,
+    pub(crate) layout: BatchLayout,
 }
 
 impl TypedFile {
     /// Converts a batch of the file to the schema of the contract. `first` is the number of its first row, from 1.
-    fn decode(&self, read: RecordBatch, first: u64) -> Result<Decoded, StorageError> {
+    fn decode(&self, read: RecordBatch, first: u64) -> Result<DecodedBatch, StorageError> {
         let records = read.num_rows() as u64;
         let (batch, failures) = self.layout.apply(&read)?;
         let raw = TypedRecords {
@@ -317,13 +317,13 @@ impl TypedFile {
             first,
             of_file: self.layout.of_file.clone(),
         };
-        let chunk = Chunk {
+        let chunk = SourceChunk {
             source: Arc::clone(&self.source),
             file: Arc::clone(&self.shown),
             raw: Box::new(raw),
         };
-        Ok(Decoded {
-            rows: Rows::from_chunk(batch, chunk),
+        Ok(DecodedBatch {
+            rows: RowBatch::from_chunk(batch, chunk),
             failures,
             malformed: Vec::new(),
             records,
@@ -365,12 +365,12 @@ impl TypedPiece {
     }
 }
 
-impl Piece for TypedPiece {
+impl SourcePiece for TypedPiece {
     fn seq(&self) -> u64 {
         self.seq
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
+    fn next_batch(&mut self) -> Result<Option<DecodedBatch>, StorageError> {
         let file = Arc::clone(&self.file);
         guarded(&file.source, &file.shown, || {
             while self.waiting.is_empty() {

@@ -2,12 +2,14 @@
 
 use super::jinja::{JinjaRenderer, TemplateEffects};
 use super::project::{DbtProject, DbtResource, ResourceConfig, items, plain, set, text};
-use super::report::{DbtFindings, DbtResourceKind, Effect, ImportRejection, ProjectLocation};
+use super::report::{
+    DbtFindings, DbtResourceKind, FindingEffect, ImportRejection, ProjectLocation,
+};
 use super::sql;
 use crate::names::contract_name;
 use crate::text::{one_line, prose};
-use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, Owner};
-use runi_model::scalar::Version;
+use runi_model::contract::{Contract, ContractOwner, DuplicatePolicy, Field, OnFail, UniqueKey};
+use runi_model::scalar::SemanticVersion;
 use runi_model::schema::Schema;
 use runi_model::sql::readable_name;
 use runi_model::types::DataType;
@@ -42,7 +44,7 @@ pub(super) struct BuiltResource {
 impl BuiltResource {
     pub(super) fn new(resource: &DbtResource, schema: &Schema) -> Self {
         let contract = Contract {
-            version: Some(Version {
+            version: Some(SemanticVersion {
                 major: 1,
                 minor: 0,
                 patch: 0,
@@ -200,7 +202,7 @@ impl<'p> ResourceBuilder<'p> {
                 self.built.insert(position, built);
             }
             Ok(None) => self.findings.add(
-                Effect::Ignored,
+                FindingEffect::Ignored,
                 &resource.location,
                 &resource.subject(),
                 "it is disabled",
@@ -215,8 +217,12 @@ impl<'p> ResourceBuilder<'p> {
         location: &ProjectLocation,
         reason: &str,
     ) {
-        self.findings
-            .add(Effect::Changed, location, &resource.subject(), reason);
+        self.findings.add(
+            FindingEffect::Changed,
+            location,
+            &resource.subject(),
+            reason,
+        );
     }
 
     /// Removes a setting, and renders it. Those that are left at the end are reported.
@@ -260,7 +266,7 @@ impl<'p> ResourceBuilder<'p> {
             .filter(|name| *name != "surrogate_key_treat_nulls_as_empty_strings")
         {
             self.findings.add(
-                Effect::Changed,
+                FindingEffect::Changed,
                 &location(name),
                 &format!("`var('{name}')`"),
                 "its value at the import is now a constant",
@@ -272,13 +278,17 @@ impl<'p> ResourceBuilder<'p> {
                 "it is now always `{}`, and has only a `name` and a `type`",
                 self.project.library.target
             );
-            self.findings
-                .add(Effect::Changed, &location("target"), "`target`", &reason);
+            self.findings.add(
+                FindingEffect::Changed,
+                &location("target"),
+                "`target`",
+                &reason,
+            );
         }
 
         for name in &effects.defaults {
             self.findings.add(
-                Effect::Changed,
+                FindingEffect::Changed,
                 &location(name),
                 &format!("`env_var('{name}')`"),
                 "its default is now a constant",
@@ -484,7 +494,7 @@ impl<'p> ResourceBuilder<'p> {
                 let reason =
                     "such a model is now a file, which changes only when its scenario runs";
                 self.findings.add(
-                    Effect::Changed,
+                    FindingEffect::Changed,
                     &location,
                     &format!("`materialized: {kind}`"),
                     reason,
@@ -614,7 +624,7 @@ impl<'p> ResourceBuilder<'p> {
                     )
                     .unwrap_or_else(|rejection| {
                         self.findings.add(
-                            Effect::Ignored,
+                            FindingEffect::Ignored,
                             &location,
                             &format!("the description of `{name}`"),
                             &rejection.reason,
@@ -635,7 +645,7 @@ impl<'p> ResourceBuilder<'p> {
                     }
                     Some(field) => field.description = one_line(&description),
                     None => self.findings.add(
-                        Effect::Ignored,
+                        FindingEffect::Ignored,
                         &location,
                         &format!("column `{name}`"),
                         "the query does not return it",
@@ -662,7 +672,7 @@ impl<'p> ResourceBuilder<'p> {
 
         built.contract.owner = owner.map(|owner| {
             let part = |key: &str| owner.get(key).map(|part| one_line(&plain(part)));
-            Owner {
+            ContractOwner {
                 name: part("name")
                     .or_else(|| part("email"))
                     .unwrap_or_else(|| one_line(&plain(&owner))),
@@ -712,10 +722,10 @@ fn keep_rows(
         field.rules.required = Some(None);
     }
 
-    built.contract.keys.push(Key {
+    built.contract.keys.push(UniqueKey {
         columns,
         primary: true,
-        duplicates: Duplicates::RejectAll,
+        duplicates: DuplicatePolicy::RejectAll,
         order: None,
         on_fail: None,
     });

@@ -24,7 +24,7 @@ mod tables;
 mod tests;
 mod workspace;
 
-pub use report::{DbtFinding, DbtResourceKind, Effect, Import, ImportedResource};
+pub use report::{DbtFinding, DbtImport, DbtResourceKind, FindingEffect, ImportedResource};
 
 use crate::ImportError;
 use serde::Serialize;
@@ -41,14 +41,14 @@ const STACK: usize = 512 * 1024 * 1024;
 /// The warehouse for which the SQL of a project is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Dialect {
+pub enum DbtDialect {
     DuckDb,
     Postgres,
     Snowflake,
     BigQuery,
 }
 
-impl Dialect {
+impl DbtDialect {
     pub const ALL: [Self; 4] = [
         Self::DuckDb,
         Self::Postgres,
@@ -74,9 +74,9 @@ impl Dialect {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Options {
+pub struct DbtImportOptions {
     /// Without it, the profile in the directory of the project decides.
-    pub dialect: Option<Dialect>,
+    pub dialect: Option<DbtDialect>,
     /// Names and values in YAML. They replace the variables of the project.
     pub variables: Vec<(String, String)>,
 }
@@ -85,7 +85,7 @@ pub struct Options {
 ///
 /// # Errors
 /// `dbt_project.yml` cannot be read. Problems in other files are findings.
-pub fn import(directory: &Path, options: &Options) -> Result<Import, ImportError> {
+pub fn import(directory: &Path, options: &DbtImportOptions) -> Result<DbtImport, ImportError> {
     let work = || {
         let mut findings = report::DbtFindings::default();
         let project = project::DbtProject::load(directory, options, &mut findings)?;

@@ -2,9 +2,11 @@
 
 use super::files::ProjectFiles;
 use super::jinja::{self, MacroLibrary};
-use super::report::{DbtFindings, DbtResourceKind, Effect, ImportRejection, ProjectLocation};
+use super::report::{
+    DbtFindings, DbtResourceKind, FindingEffect, ImportRejection, ProjectLocation,
+};
 use super::tests::GenericTest;
-use super::{Dialect, FORMAT, Options, PROJECT_FILE};
+use super::{DbtDialect, DbtImportOptions, FORMAT, PROJECT_FILE};
 use crate::ImportError;
 use crate::document::DocumentNode;
 use crate::names::ascii_name;
@@ -92,7 +94,7 @@ impl DbtResource {
 pub(super) struct DbtProject {
     pub(super) files: ProjectFiles,
     pub(super) name: String,
-    pub(super) dialect: Dialect,
+    pub(super) dialect: DbtDialect,
     pub(super) library: MacroLibrary,
     pub(super) resources: Vec<DbtResource>,
     /// The positions of the resources that `ref` and `source` can name.
@@ -111,7 +113,7 @@ pub(super) struct DbtProject {
 impl DbtProject {
     pub(super) fn load(
         directory: &Path,
-        options: &Options,
+        options: &DbtImportOptions,
         findings: &mut DbtFindings,
     ) -> Result<Self, ImportError> {
         let unreadable = |reason: &str, line| ImportError::unreadable(PROJECT_FILE, reason, line);
@@ -125,10 +127,10 @@ impl DbtProject {
 
         let (target, output) = profile(&files, &settings).unzip();
         let adapter = output.as_ref().and_then(|output| text(output, "type"));
-        let dialect = options.dialect.or_else(|| Dialect::named(adapter.as_deref()?)).unwrap_or_else(|| {
+        let dialect = options.dialect.or_else(|| DbtDialect::named(adapter.as_deref()?)).unwrap_or_else(|| {
             let reason = "the project has no profile for a known warehouse, so its SQL is read as DuckDB SQL; choose with `--dialect`";
-            findings.add(Effect::Changed, &location_of(&settings, "profile"), "the dialect", reason);
-            Dialect::DuckDb
+            findings.add(FindingEffect::Changed, &location_of(&settings, "profile"), "the dialect", reason);
+            DbtDialect::DuckDb
         });
         let library = MacroLibrary::new(&name, dialect, target.unwrap_or_else(|| "dev".to_owned()));
 
@@ -161,7 +163,7 @@ impl DbtProject {
         }
         for (name, location) in project.library.unused_overrides() {
             findings.add(
-                Effect::Changed,
+                FindingEffect::Changed,
                 &location,
                 &format!("macro `{name}`"),
                 "the import calls the original dbt or package macro instead",
@@ -169,7 +171,7 @@ impl DbtProject {
         }
         if project.files.exists(".dbtignore") {
             findings.add(
-                Effect::Changed,
+                FindingEffect::Changed,
                 &ProjectLocation::new(".dbtignore", 1),
                 "`.dbtignore`",
                 "the files that it names are imported, too",
@@ -179,7 +181,7 @@ impl DbtProject {
         Ok(project)
     }
 
-    fn read_variables(&mut self, options: &Options) {
+    fn read_variables(&mut self, options: &DbtImportOptions) {
         let all = self.settings.get("vars");
         let own = all.and_then(|all| all.get(&self.name));
         let written = all
@@ -217,7 +219,7 @@ impl DbtProject {
                 Ok(settings) => settings,
                 Err(rejection) => {
                     findings.add(
-                        Effect::Ignored,
+                        FindingEffect::Ignored,
                         &rejection.location,
                         &format!("package `{folder}`"),
                         &rejection.reason,
@@ -252,7 +254,7 @@ impl DbtProject {
             if !models.is_empty() {
                 let reason = "only the macros of packages are imported; copy the models that you need into the project";
                 findings.add(
-                    Effect::NotImported,
+                    FindingEffect::NotImported,
                     &location,
                     &format!("the models of the package `{name}`"),
                     reason,
@@ -380,7 +382,7 @@ impl DbtProject {
                 }
             }
             ("analysis", _, "sql") => findings.add(
-                Effect::Ignored,
+                FindingEffect::Ignored,
                 &location,
                 &format!("analysis `{name}`"),
                 "dbt does not run it either",

@@ -1,7 +1,9 @@
 //! Reads the YAML files of a project: descriptions, settings, sources, tests and snapshots.
 
 use super::project::{ConfigValue, DbtProject, YamlEntry, entries, items, set, text};
-use super::report::{DbtFindings, DbtResourceKind, Effect, ImportRejection, ProjectLocation};
+use super::report::{
+    DbtFindings, DbtResourceKind, FindingEffect, ImportRejection, ProjectLocation,
+};
 use super::tests::GenericTest;
 use crate::document::DocumentNode;
 use serde_json::Map;
@@ -86,7 +88,7 @@ impl DbtProject {
                     ("models" | "seeds" | "snapshots", _) => match self.by_name.get(&name) {
                         Some(position) => self.describe(*position, &entry, folders, findings),
                         None => findings.add(
-                            Effect::Ignored,
+                            FindingEffect::Ignored,
                             &entry.location(),
                             &subject,
                             "the project has no file with this name",
@@ -106,7 +108,7 @@ impl DbtProject {
                         });
                     }
                     _ => findings.add(
-                        Effect::Ignored,
+                        FindingEffect::Ignored,
                         &entry.location(),
                         &subject,
                         "the import does not translate it",
@@ -207,7 +209,7 @@ impl DbtProject {
                     "scenarios read the seed `{identifier}` instead of the table in the warehouse"
                 );
                 findings.add(
-                    Effect::Changed,
+                    FindingEffect::Changed,
                     &table.location(),
                     &format!("source `{full_name}`"),
                     &reason,

@@ -1,14 +1,14 @@
 //! The result of an import: files, what they contain, and what they lack.
 
-use super::Dialect;
+use super::DbtDialect;
 use crate::text::one_line;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 #[derive(Debug, Clone, Serialize)]
-pub struct Import {
-    pub dialect: Dialect,
+pub struct DbtImport {
+    pub dialect: DbtDialect,
     pub imported: Vec<ImportedResource>,
     /// Sorted by effect, file and line.
     pub findings: Vec<DbtFinding>,
@@ -17,7 +17,7 @@ pub struct Import {
     pub files: BTreeMap<String, String>,
 }
 
-impl Import {
+impl DbtImport {
     /// Such as `5 models, 1 seed`.
     #[must_use]
     pub fn summary(&self) -> String {
@@ -72,7 +72,7 @@ impl fmt::Display for DbtResourceKind {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct DbtFinding {
-    pub effect: Effect,
+    pub effect: FindingEffect,
     /// Relative to the project.
     pub file: String,
     /// From 1.
@@ -84,7 +84,7 @@ pub struct DbtFinding {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Effect {
+pub enum FindingEffect {
     /// A setting or a description that a workspace cannot have.
     Ignored,
     /// It is in the workspace, and may behave differently.
@@ -93,7 +93,7 @@ pub enum Effect {
     NotImported,
 }
 
-impl fmt::Display for Effect {
+impl fmt::Display for FindingEffect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Ignored => "ignored",
@@ -149,7 +149,7 @@ pub(super) struct DbtFindings(pub(super) BTreeSet<DbtFinding>);
 impl DbtFindings {
     pub(super) fn add(
         &mut self,
-        effect: Effect,
+        effect: FindingEffect,
         location: &ProjectLocation,
         subject: &str,
         reason: &str,
@@ -166,7 +166,7 @@ impl DbtFindings {
 
     pub(super) fn reject(&mut self, subject: &str, rejection: &ImportRejection) {
         self.add(
-            Effect::NotImported,
+            FindingEffect::NotImported,
             &rejection.location,
             subject,
             &rejection.reason,
@@ -179,7 +179,7 @@ impl DbtFindings {
             "pre_hook" | "post_hook" | "pre-hook" | "post-hook" | "on-run-start" | "on-run-end"
             | "sql_header" => {
                 return self.add(
-                    Effect::Changed,
+                    FindingEffect::Changed,
                     location,
                     &format!("`{key}`"),
                     "Runi does not run these statements",
@@ -199,6 +199,11 @@ impl DbtFindings {
             _ => "the import does not translate it",
         };
 
-        self.add(Effect::Ignored, location, &format!("`{key}`"), reason);
+        self.add(
+            FindingEffect::Ignored,
+            location,
+            &format!("`{key}`"),
+            reason,
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the columns of seeds and sources.
 
-use super::Dialect;
+use super::DbtDialect;
 use super::build::{BuiltResource, ResourceBuilder};
 use super::project::{DbtResource, ResourceConfig, items, plain, text};
 use super::report::{ImportRejection, ProjectLocation};
@@ -177,7 +177,7 @@ impl ResourceBuilder<'_> {
         }
 
         // DuckDB reads the file itself, and keeps the text `null`.
-        let keeps_texts = self.project.dialect == Dialect::DuckDb;
+        let keeps_texts = self.project.dialect == DbtDialect::DuckDb;
         let mut csv = csv_line(schema.names());
         for row in rows {
             csv += &csv_line(row.iter().zip(&schema.columns).map(
@@ -247,11 +247,11 @@ impl ResourceBuilder<'_> {
         let table = quoted(&format!("{schema}.{table}"))?;
 
         let (data_location, reason) = match (self.project.dialect, &self.project.database) {
-            (Dialect::DuckDb, Some(file)) => (
+            (DbtDialect::DuckDb, Some(file)) => (
                 format!("type=duckdb, path={}, table={table}", quoted(file)?),
                 format!("scenarios expect `{file}` in the workspace"),
             ),
-            (dialect @ (Dialect::Postgres | Dialect::Snowflake), _) => (
+            (dialect @ (DbtDialect::Postgres | DbtDialect::Snowflake), _) => (
                 format!(
                     "type={}, connection={CONNECTION}, table={table}",
                     dialect.name()

@@ -2,10 +2,12 @@
 
 use super::build::{BuildState, BuiltResource, ResourceBuilder};
 use super::project::{ConfigValue, DbtResource, ResourceConfig, plain, text};
-use super::report::{DbtResourceKind, Effect, ImportRejection};
+use super::report::{DbtResourceKind, FindingEffect, ImportRejection};
 use super::sql::literal;
 use crate::check::find_errors;
-use runi_model::contract::{Contract, Duplicates, Key, OnFail, Reference, Rule, ValueRange};
+use runi_model::contract::{
+    Contract, ContractRule, DuplicatePolicy, ForeignKey, OnFail, UniqueKey, ValueRange,
+};
 use runi_model::sql::readable_name;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
@@ -109,10 +111,10 @@ fn add_rule(
         "unique" if has_only(&[]) && field.rules.unique.is_none() => {
             let columns = vec![column.to_owned()];
             if !contract.keys.iter().any(|key| key.columns == columns) {
-                field.rules.unique = Some(Key {
+                field.rules.unique = Some(UniqueKey {
                     columns,
                     primary: false,
-                    duplicates: Duplicates::RejectAll,
+                    duplicates: DuplicatePolicy::RejectAll,
                     order: None,
                     on_fail,
                 });
@@ -138,7 +140,7 @@ fn add_rule(
                 .map(value)
                 .collect::<Option<_>>()?;
             let sql = format!("{} in ({})", readable_name(column), values.join(", "));
-            contract.rules.push(Rule {
+            contract.rules.push(ContractRule {
                 title: format!("{column} has an accepted value"),
                 sql,
                 on_fail,
@@ -244,7 +246,7 @@ impl<'p> ResourceBuilder<'p> {
         self.states.insert(test, BuildState::Done);
         let reason = "they are rules with `@on_fail(fail)`: a run that breaks one writes nothing, while dbt tests the table after writing it";
         self.findings.add(
-            Effect::Changed,
+            FindingEffect::Changed,
             &super::report::ProjectLocation::new(super::PROJECT_FILE, 1),
             "tests of columns",
             reason,
@@ -293,7 +295,7 @@ impl<'p> ResourceBuilder<'p> {
         &mut self,
         test: usize,
         child: &BuiltResource,
-    ) -> Option<(usize, String, Reference)> {
+    ) -> Option<(usize, String, ForeignKey)> {
         let (generic, column, on_fail) = self.candidate(test, child)?;
         let tested = self.project.resources.get(generic.target)?;
         // Unit tests do not have rows for the other table.
@@ -327,7 +329,7 @@ impl<'p> ResourceBuilder<'p> {
         Some((
             position,
             view,
-            Reference {
+            ForeignKey {
                 column,
                 contract: parent.contract.name.clone(),
                 target,

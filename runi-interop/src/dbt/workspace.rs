@@ -2,9 +2,9 @@
 
 use super::build::{BuiltResource, ResourceBuilder};
 use super::project::{DbtResource, ONE_ROW, YamlEntry, text};
-use super::report::{DbtResourceKind, Effect, Import, ImportRejection, ImportedResource};
+use super::report::{DbtImport, DbtResourceKind, FindingEffect, ImportRejection, ImportedResource};
 use super::tables::CONNECTION;
-use super::{Dialect, FORMAT};
+use super::{DbtDialect, FORMAT};
 use crate::ImportError;
 use crate::text::one_line;
 use runi_lang::syntax::{FileKind, fmt, write};
@@ -37,7 +37,7 @@ fn unit_subject(unit: &YamlEntry) -> String {
     format!("{} `{}`", DbtResourceKind::UnitTest, unit_name(unit))
 }
 
-pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<Import, ImportError> {
+pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<DbtImport, ImportError> {
     let project = builder.project;
     let mut examples = ExamplesByModel::new();
     for unit in &project.unit_tests {
@@ -99,7 +99,7 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<Import, ImportEr
     for (unit, _) in examples.values().flatten() {
         let reason = "the rows of an example must satisfy the rules of their contracts, and get values for required columns";
         builder.findings.add(
-            Effect::Changed,
+            FindingEffect::Changed,
             &unit.location(),
             &unit_subject(unit),
             reason,
@@ -107,7 +107,7 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<Import, ImportEr
     }
 
     files.insert(".gitignore".to_owned(), ".runi/\n/out/\n".to_owned());
-    Ok(Import {
+    Ok(DbtImport {
         dialect: project.dialect,
         imported,
         findings: builder.findings.0.into_iter().collect(),
@@ -193,7 +193,7 @@ impl ResourceBuilder<'_> {
             .filter(|problem| problem.is_error() && problem.code != MISSING_PATH.id)
         {
             let owner = owners
-                .get(&*error.place.path)
+                .get(&*error.span.path)
                 .ok_or_else(|| failed(error.message.clone()))?;
             rejected.entry(*owner).or_insert_with(|| {
                 format!(
@@ -268,7 +268,7 @@ impl ResourceBuilder<'_> {
             .values()
             .any(|built| built.location.contains(", connection="))
         {
-            let is_snowflake = self.project.dialect == Dialect::Snowflake;
+            let is_snowflake = self.project.dialect == DbtDialect::Snowflake;
             let url = if is_snowflake {
                 "snowflake://user@account/database"
             } else {

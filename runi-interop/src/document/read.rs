@@ -2,9 +2,9 @@
 
 use super::{DocumentNode, DocumentValue, ObjectEntries};
 use crate::error::ImportError;
-use crate::loss::{Imported, Loss};
+use crate::loss::{ConversionLoss, ImportedContracts};
 use runi_model::contract::Contract;
-use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange, TextSize};
 use runi_model::diagnostics::interop::foreign_part;
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ const SHOWN: usize = 100;
 #[derive(Default)]
 pub(crate) struct DocumentReader {
     problems: Vec<DocumentProblem>,
-    pub(crate) losses: Vec<Loss>,
+    pub(crate) losses: Vec<ConversionLoss>,
 }
 
 impl DocumentReader {
@@ -62,13 +62,13 @@ impl DocumentReader {
         name: &str,
         text: &str,
         contracts: Vec<Contract>,
-    ) -> Result<Imported, ImportError> {
+    ) -> Result<ImportedContracts, ImportError> {
         if self.problems.is_empty() {
             self.losses.sort_by_key(|loss| loss.line);
-            return Ok(Imported {
+            return Ok(ImportedContracts {
                 contracts,
                 losses: self.losses,
-                ..Imported::default()
+                ..ImportedContracts::default()
             });
         }
 
@@ -77,7 +77,7 @@ impl DocumentReader {
             foreign_part(
                 problem
                     .line
-                    .map_or_else(|| Place::file(name), |line| place(name, text, line)),
+                    .map_or_else(|| DiagnosticSpan::file(name), |line| span(name, text, line)),
                 problem.message,
             )
         };
@@ -92,7 +92,7 @@ impl DocumentReader {
 
     /// Reports that the contract does not contain `node`.
     pub(crate) fn add_loss(&mut self, at: &str, node: &DocumentNode, message: impl Into<String>) {
-        self.losses.push(Loss {
+        self.losses.push(ConversionLoss {
             at: at.to_owned(),
             message: message.into(),
             line: line(node),
@@ -126,20 +126,20 @@ fn line(node: &DocumentNode) -> Option<u32> {
 }
 
 /// The range of a line, without the white space around it.
-fn place(name: &str, text: &str, line: u32) -> Place {
+fn span(name: &str, text: &str, line: u32) -> DiagnosticSpan {
     let mut start = 0;
     for (number, content) in (1..).zip(text.split_inclusive('\n')) {
         if number == line {
             let from = start + content.len() - content.trim_start().len();
             let offset = |at: usize| TextSize::new(u32::try_from(at).unwrap_or(u32::MAX));
-            return Place::range(
+            return DiagnosticSpan::range(
                 name,
                 TextRange::at(offset(from), offset(content.trim().len())),
             );
         }
         start += content.len();
     }
-    Place::file(name)
+    DiagnosticSpan::file(name)
 }
 
 /// An object that remembers which keys were read.

@@ -7,11 +7,11 @@
 
 use super::ExportedText;
 use crate::import::avro::field_without_attributes;
-use crate::loss::Loss;
+use crate::loss::ConversionLoss;
 use crate::names::{self, UniqueNames};
 use crate::parts;
 use crate::sql;
-use runi_model::contract::{Contract, Field, Renamed};
+use runi_model::contract::{Contract, Field, RenamedField};
 use runi_model::types::{DataType, TimeUnit};
 use serde_json::{Map, Value, json};
 
@@ -35,7 +35,7 @@ pub(crate) fn reimported_type(ty: &DataType) -> DataType {
 struct AvroWriter {
     /// The names of all records and enums.
     names: UniqueNames,
-    losses: Vec<Loss>,
+    losses: Vec<ConversionLoss>,
 }
 
 impl AvroWriter {
@@ -58,7 +58,7 @@ impl AvroWriter {
             let column = columns.unique(names::ascii_name(&field.name));
             let at = format!("{}.{}", contract.name, field.name);
             if column != field.name {
-                self.losses.push(Loss::new(
+                self.losses.push(ConversionLoss::new(
                     &at,
                     format!("the name becomes `{column}` in Avro"),
                 ));
@@ -74,7 +74,7 @@ impl AvroWriter {
                 .collect();
             reimported
                 .renamed
-                .extend(aliases.iter().map(|from| Renamed {
+                .extend(aliases.iter().map(|from| RenamedField {
                     from: (*from).to_owned(),
                     to: column.clone(),
                     until: None,
@@ -120,7 +120,7 @@ impl AvroWriter {
             let message = format!(
                 "Avro cannot express the default `{sql}`; it is written to `runi:default`, which other readers ignore"
             );
-            self.losses.push(Loss::new(at, message));
+            self.losses.push(ConversionLoss::new(at, message));
         }
 
         let mut object = Map::new();

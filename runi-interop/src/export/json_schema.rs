@@ -8,7 +8,7 @@
 use super::ExportedText;
 use crate::import::json_schema::{PREFIX, import_exported};
 use crate::parts::{self, ContractParts};
-use crate::{Loss, pattern};
+use crate::{ConversionLoss, pattern};
 use runi_model::contract::{Contract, Field, OnFail, ValueRange};
 use runi_model::types::DataType;
 use serde_json::{Map, Value, json};
@@ -20,14 +20,14 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
 }
 
 /// Reports the parts of the contract that validators do not check, although the document contains them.
-fn unchecked_parts(contract: &Contract) -> Vec<Loss> {
+fn unchecked_parts(contract: &Contract) -> Vec<ConversionLoss> {
     let mut losses = Vec::new();
     for rule in &contract.rules {
         let message = format!(
             "validators do not check the rule \"{}\": JSON Schema cannot express it",
             rule.title
         );
-        losses.push(Loss::new(&contract.name, message));
+        losses.push(ConversionLoss::new(&contract.name, message));
     }
 
     for key in &contract.keys {
@@ -35,12 +35,12 @@ fn unchecked_parts(contract: &Contract) -> Vec<Loss> {
             "validators do not check that ({}) is unique: a schema describes one row",
             key.columns.join(", ")
         );
-        losses.push(Loss::new(&contract.name, message));
+        losses.push(ConversionLoss::new(&contract.name, message));
     }
 
     for field in &contract.fields {
         let mut add_loss = |message: String| {
-            losses.push(Loss::new(
+            losses.push(ConversionLoss::new(
                 format!("{}.{}", contract.name, field.name),
                 message,
             ))

@@ -2,7 +2,8 @@
 
 use super::ExportedText;
 use runi_model::contract::{
-    Contract, DriftPolicy, Field, History, Key, Mask, OnFail, Rule, ValueRange,
+    CompatibilityHistory, Contract, ContractRule, DriftPolicy, Field, Mask, OnFail, UniqueKey,
+    ValueRange,
 };
 use runi_model::types::DataType;
 use std::fmt::Write as _;
@@ -121,9 +122,9 @@ fn properties(contract: &Contract) -> Vec<(&'static str, String)> {
     }
 
     let history = match &contract.compatibility.history {
-        History::Last => String::new(),
-        History::Transitive => ", with every earlier version".to_owned(),
-        History::Since(tag) => format!(", with every version since {}", escape(tag)),
+        CompatibilityHistory::Last => String::new(),
+        CompatibilityHistory::Transitive => ", with every earlier version".to_owned(),
+        CompatibilityHistory::Since(tag) => format!(", with every version since {}", escape(tag)),
     };
     properties.push((
         "Compatibility",
@@ -233,7 +234,7 @@ fn constraints(contract: &Contract, field: &Field) -> String {
     {
         out.push("part of the key".to_owned());
     }
-    if let Some(Key { on_fail, .. }) = &rules.unique {
+    if let Some(UniqueKey { on_fail, .. }) = &rules.unique {
         out.push(format!("unique{}", policy(*on_fail)));
     }
 
@@ -329,7 +330,7 @@ fn description_text(field: &Field) -> String {
 }
 
 fn rules(contract: &Contract) -> Vec<String> {
-    let line = |rule: &Rule| {
+    let line = |rule: &ContractRule| {
         let title = if rule.title == rule.sql {
             String::new()
         } else {

@@ -10,12 +10,12 @@ mod sql;
 
 use crate::names::{UniqueNames, snake_case};
 use crate::sql::DdlDialect;
-use crate::{ExportError, Loss};
+use crate::{ConversionLoss, ExportError};
 use runi_model::contract::Contract;
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Format {
+pub enum ExportFormat {
     /// [Open Data Contract Standard](https://bitol-io.github.io/open-data-contract-standard/).
     Odcs,
     /// [JSON Schema](https://json-schema.org/specification).
@@ -31,7 +31,7 @@ pub enum Format {
     Markdown,
 }
 
-impl Format {
+impl ExportFormat {
     /// Every format, in the order in which help lists them.
     pub const ALL: &'static [Self] = &[
         Self::Odcs,
@@ -59,7 +59,7 @@ impl Format {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Options {
+pub struct ExportOptions {
     /// The SQL dialect: `postgres`, `snowflake`, `bigquery`, …; `generic` by default.
     pub dialect: Option<String>,
 }
@@ -76,7 +76,7 @@ pub struct ExportedContracts {
     /// In the order of the contracts.
     pub files: Vec<ExportedFile>,
     /// What the format could not express.
-    pub losses: Vec<Loss>,
+    pub losses: Vec<ConversionLoss>,
 }
 
 /// Exports contracts.
@@ -84,24 +84,26 @@ pub struct ExportedContracts {
 /// # Errors
 /// The SQL dialect is unknown, or a contract cannot be written at all. Parts that the format cannot express are losses, not errors.
 pub fn export(
-    format: Format,
+    format: ExportFormat,
     contracts: &[Contract],
-    options: &Options,
+    options: &ExportOptions,
 ) -> Result<ExportedContracts, ExportError> {
     match format {
-        Format::Odcs => file_per_contract(contracts, "odcs.yaml", odcs::export),
-        Format::JsonSchema => file_per_contract(contracts, "schema.json", |contract| {
+        ExportFormat::Odcs => file_per_contract(contracts, "odcs.yaml", odcs::export),
+        ExportFormat::JsonSchema => file_per_contract(contracts, "schema.json", |contract| {
             Ok(json_schema::export(contract))
         }),
-        Format::Avro => file_per_contract(contracts, "avsc", |contract| Ok(avro::export(contract))),
-        Format::Arrow => file_per_contract(contracts, "arrow.json", |contract| {
+        ExportFormat::Avro => {
+            file_per_contract(contracts, "avsc", |contract| Ok(avro::export(contract)))
+        }
+        ExportFormat::Arrow => file_per_contract(contracts, "arrow.json", |contract| {
             Ok(arrow::export(contract))
         }),
-        Format::Markdown => {
+        ExportFormat::Markdown => {
             file_per_contract(contracts, "md", |contract| Ok(markdown::export(contract)))
         }
-        Format::Protobuf => Ok(single_file("contracts.proto", protobuf::export(contracts))),
-        Format::Sql => {
+        ExportFormat::Protobuf => Ok(single_file("contracts.proto", protobuf::export(contracts))),
+        ExportFormat::Sql => {
             let dialect =
                 DdlDialect::parse(options.dialect.as_deref()).map_err(|error| ExportError {
                     format: format.name(),
@@ -118,11 +120,11 @@ pub fn export(
 /// An exported text, and what it could not express.
 struct ExportedText {
     text: String,
-    losses: Vec<Loss>,
+    losses: Vec<ConversionLoss>,
 }
 
 impl ExportedText {
-    fn json(document: &serde_json::Value, losses: Vec<Loss>) -> Self {
+    fn json(document: &serde_json::Value, losses: Vec<ConversionLoss>) -> Self {
         Self {
             text: serde_json::to_string_pretty(document).unwrap_or_default() + "\n",
             losses,

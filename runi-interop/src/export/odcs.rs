@@ -12,7 +12,9 @@ use crate::ExportError;
 use crate::import::odcs::{NUMBER_FORMATS, PREFIX, import_exported, logical};
 use crate::parts::{self, ContractParts};
 use crate::text;
-use runi_model::contract::{Contract, Field, Freshness, OnFail, Reference, Rule, ValueRange};
+use runi_model::contract::{
+    Contract, ContractRule, Field, ForeignKey, Freshness, OnFail, ValueRange,
+};
 use runi_model::scalar::Duration;
 use runi_model::types::DataType;
 use serde_json::{Map, Value, json};
@@ -260,7 +262,7 @@ fn options(field: &Field) -> Map<String, Value> {
 }
 
 /// A reference in the short notation `dataset.column`; `None` if its names do not fit the notation.
-fn relationship(reference: &Reference) -> Option<Value> {
+fn relationship(reference: &ForeignKey) -> Option<Value> {
     let to = format!("{}.{}", reference.contract, reference.target);
     if !to.is_ascii() || !text::is_name(&to.replacen('.', "_", 1)) {
         return None;
@@ -281,7 +283,7 @@ fn quality(contract: &Contract) -> Vec<Value> {
     let unique = contract.keys.iter().filter(|key| !key.primary && known(&key.columns)).map(|key| {
         json!({"type": "library", "metric": "duplicateValues", "arguments": {"properties": key.columns}, "mustBe": 0, "dimension": "uniqueness"})
     });
-    let rule = |rule: &Rule| {
+    let rule = |rule: &ContractRule| {
         let query = format!(
             "SELECT COUNT(*) FROM {} WHERE NOT ({})",
             contract.name, rule.sql

@@ -7,8 +7,8 @@
 
 use super::ExportedText;
 use crate::compare;
-use crate::import::{self, Input, Options};
-use crate::loss::Loss;
+use crate::import::{self, ImportInput, ImportOptions};
+use crate::loss::ConversionLoss;
 use crate::names::{self, UniqueNames};
 use runi_model::contract::{Contract, Field};
 use runi_model::types::DataType;
@@ -50,18 +50,18 @@ pub(super) fn export(contracts: &[Contract]) -> ExportedText {
 }
 
 /// Imports the output again and reports all differences.
-fn losses(contracts: &[Contract], text: &str) -> Vec<Loss> {
-    let input = Input {
+fn losses(contracts: &[Contract], text: &str) -> Vec<ConversionLoss> {
+    let input = ImportInput {
         name: "exported.proto",
         bytes: text.as_bytes(),
         path: None,
-        options: &Options::default(),
+        options: &ImportOptions::default(),
     };
     let imported = match import::protobuf::import(&input) {
         Ok(imported) => imported.contracts,
         Err(_) if contracts.iter().all(|contract| contract.fields.is_empty()) => Vec::new(),
         Err(error) => {
-            return vec![Loss::new(
+            return vec![ConversionLoss::new(
                 "",
                 format!("the output cannot be imported again: {error}"),
             )];
@@ -86,7 +86,11 @@ fn losses(contracts: &[Contract], text: &str) -> Vec<Loss> {
 }
 
 /// Reports what Protobuf adds to each field: a missing value is zero, and an enum may have other values.
-fn report_implied_rules(contract: &Contract, imported: &mut Contract, losses: &mut Vec<Loss>) {
+fn report_implied_rules(
+    contract: &Contract,
+    imported: &mut Contract,
+    losses: &mut Vec<ConversionLoss>,
+) {
     for (field, imported) in contract.fields.iter().zip(&mut imported.fields) {
         if imported
             .rules
@@ -94,7 +98,7 @@ fn report_implied_rules(contract: &Contract, imported: &mut Contract, losses: &m
             .take_if(|_| field.rules.enumeration.is_none())
             .is_some()
         {
-            losses.push(Loss::new(
+            losses.push(ConversionLoss::new(
                 format!("{}.{}", contract.name, field.name),
                 "Protobuf cannot reject values that the enum does not list",
             ));
@@ -106,7 +110,7 @@ fn report_implied_rules(contract: &Contract, imported: &mut Contract, losses: &m
         {
             let message =
                 format!("Protobuf cannot require a value; a missing one is read as `{default}`");
-            losses.push(Loss::new(
+            losses.push(ConversionLoss::new(
                 format!("{}.{}", contract.name, field.name),
                 message,
             ));

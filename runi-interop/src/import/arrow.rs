@@ -3,8 +3,8 @@
 //! See the [Arrow columnar format](https://arrow.apache.org/docs/format/Columnar.html).
 
 use crate::error::ImportError;
-use crate::import::Format;
-use crate::loss::Loss;
+use crate::import::ImportFormat;
+use crate::loss::ConversionLoss;
 use crate::parts;
 use crate::text;
 use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, Schema};
@@ -40,11 +40,11 @@ pub(crate) const TEXT_PARTS: &[&str] = &[
 
 /// Imports the schema of a file. The contract's name is empty if the metadata does not contain one.
 pub(super) fn read_schema(
-    format: Format,
+    format: ImportFormat,
     path: &Path,
-) -> Result<(Contract, Vec<Loss>), ImportError> {
+) -> Result<(Contract, Vec<ConversionLoss>), ImportError> {
     let mut file = File::open(path).map_err(StorageError::io("read", path))?;
-    let schema = if format == Format::Parquet {
+    let schema = if format == ImportFormat::Parquet {
         ArrowReaderMetadata::load(&file, ArrowReaderOptions::new())
             .and_then(int96::in_microseconds)
             .map(|footer| with_json_marks(footer.schema(), footer.parquet_schema()))
@@ -95,7 +95,7 @@ fn with_json_marks(schema: &Schema, parquet: &SchemaDescriptor) -> Schema {
 
 /// Imports a schema, and returns the losses too. The contract's name is empty if the metadata does not contain one.
 #[must_use]
-pub fn from_schema(schema: &Schema) -> (Contract, Vec<Loss>) {
+pub fn from_schema(schema: &Schema) -> (Contract, Vec<ConversionLoss>) {
     let mut losses = Vec::new();
     let mut contract = Contract::new("");
     for field in schema.fields() {
@@ -105,7 +105,7 @@ pub fn from_schema(schema: &Schema) -> (Contract, Vec<Loss>) {
                 .push(convert_field(&json::restored(field), &mut losses));
         } else {
             // No contract type can read this column. It can be left out, since a source may have more columns than its contract.
-            losses.push(Loss::new(
+            losses.push(ConversionLoss::new(
                 field.name(),
                 format!(
                     "the type `{}` is not supported; the field is left out",
@@ -122,7 +122,10 @@ pub fn from_schema(schema: &Schema) -> (Contract, Vec<Loss>) {
                 if parse_metadata(part, text).is_some_and(|value| {
                     parts::set_contract(&mut contract, &parts::single(part, &value)).is_ok()
                 }) => {}
-            _ => losses.push(Loss::new("", format!("the metadata `{key}` is dropped"))),
+            _ => losses.push(ConversionLoss::new(
+                "",
+                format!("the metadata `{key}` is dropped"),
+            )),
         }
     }
 
@@ -137,7 +140,7 @@ fn parse_metadata(key: &str, text: &str) -> Option<Value> {
     }
 }
 
-fn convert_field(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
+fn convert_field(field: &ArrowField, losses: &mut Vec<ConversionLoss>) -> Field {
     let mut out = field_without_metadata(field, losses);
     let at = field.name();
     for (key, text) in BTreeMap::from_iter(field.metadata()) {
@@ -147,7 +150,7 @@ fn convert_field(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
                     .filter(|ty| supported_type(from_arrow(&to_arrow(ty))) == Some(out.ty.clone()))
                 {
                     Some(ty) => out.ty = ty,
-                    None => losses.push(Loss::new(
+                    None => losses.push(ConversionLoss::new(
                         at,
                         "`runi:type` contradicts the schema and is ignored",
                     )),
@@ -162,17 +165,23 @@ fn convert_field(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
             {
                 out.description = text::one_line(text)
             }
-            _ => losses.push(Loss::new(at, format!("the metadata `{key}` is dropped"))),
+            _ => losses.push(ConversionLoss::new(
+                at,
+                format!("the metadata `{key}` is dropped"),
+            )),
         }
     }
 
     out
 }
 
-pub(crate) fn field_without_metadata(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
+pub(crate) fn field_without_metadata(
+    field: &ArrowField,
+    losses: &mut Vec<ConversionLoss>,
+) -> Field {
     let at = field.name();
     let ty = supported_type(from_arrow(field.data_type())).unwrap_or_else(|| {
-        losses.push(Loss::new(
+        losses.push(ConversionLoss::new(
             at,
             format!(
                 "the type `{}` is not supported; it is read as `string`",
@@ -183,19 +192,28 @@ pub(crate) fn field_without_metadata(field: &ArrowField, losses: &mut Vec<Loss>)
     });
 
     match field.data_type() {
-        ArrowType::FixedSizeBinary(size) => losses.push(Loss::new(
+        ArrowType::FixedSizeBinary(size) => losses.push(ConversionLoss::new(
             at,
             format!("the fixed size of {size} bytes is dropped"),
         )),
-        ArrowType::FixedSizeList(_, size) => losses.push(Loss::new(
+        ArrowType::FixedSizeList(_, size) => losses.push(ConversionLoss::new(
             at,
             format!("the fixed size of {size} items is dropped"),
         )),
-        ArrowType::Float16 => losses.push(Loss::new(at, "the type `Float16` is read as `float32`")),
-        ArrowType::Null => losses.push(Loss::new(at, "the type `Null` is read as `string`")),
-        ArrowType::Date64 => losses.push(Loss::new(at, "the type `Date64` is read as `date`")),
+        ArrowType::Float16 => losses.push(ConversionLoss::new(
+            at,
+            "the type `Float16` is read as `float32`",
+        )),
+        ArrowType::Null => losses.push(ConversionLoss::new(
+            at,
+            "the type `Null` is read as `string`",
+        )),
+        ArrowType::Date64 => losses.push(ConversionLoss::new(
+            at,
+            "the type `Date64` is read as `date`",
+        )),
         ArrowType::Time32(_) | ArrowType::Time64(arrow::datatypes::TimeUnit::Nanosecond) => {
-            losses.push(Loss::new(at, "the time is read in microseconds"));
+            losses.push(ConversionLoss::new(at, "the time is read in microseconds"));
         }
         _ => {}
     }

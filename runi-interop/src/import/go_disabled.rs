@@ -1,9 +1,9 @@
 //! Replaces `go` in builds without the `import-go` feature.
 
-use super::Input;
-use crate::{ImportError, Imported};
+use super::ImportInput;
+use crate::{ImportError, ImportedContracts};
 use runi_model::error::MissingFeature;
 
-pub(super) fn import(_: &Input<'_>) -> Result<Imported, ImportError> {
+pub(super) fn import(_: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     Err(MissingFeature::new("import-go", "importing Go source files").into())
 }

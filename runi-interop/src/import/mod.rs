@@ -15,8 +15,8 @@ pub(crate) mod sql;
 
 use crate::check::remove_invalid_parts;
 use crate::names::contract_name;
-use crate::{ImportError, Imported};
-use runi_model::contract::{Duplicates, Key};
+use crate::{ImportError, ImportedContracts};
+use runi_model::contract::{DuplicatePolicy, UniqueKey};
 use runi_model::diagnostics::nearest;
 use runi_model::ir::TableName;
 use runi_model::types::DataType;
@@ -34,7 +34,7 @@ const MAX_DEPTH: usize = 100;
 const MAX_FIELDS: usize = 20_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Format {
+pub enum ImportFormat {
     /// [Go struct types](https://go.dev/ref/spec#Struct_types) and their tags.
     Go,
     /// [Serde](https://serde.rs/attributes.html) structs and their attributes.
@@ -61,7 +61,7 @@ pub enum Format {
     Arrow,
 }
 
-impl Format {
+impl ImportFormat {
     /// Every format, in the order in which help lists them.
     pub const ALL: &'static [Self] = &[
         Self::Go,
@@ -97,8 +97,8 @@ impl Format {
         }
     }
 
-    /// Whether the source contains rows, from which types are guessed. They are read in batches from [`Input::path`], not from
-    /// [`Input::bytes`].
+    /// Whether the source contains rows, from which types are guessed. They are read in batches from [`ImportInput::path`], not from
+    /// [`ImportInput::bytes`].
     #[must_use]
     pub fn is_sample(self) -> bool {
         matches!(
@@ -175,18 +175,18 @@ impl Format {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Input<'a> {
+pub struct ImportInput<'a> {
     /// The name of the source in messages: the path as the user wrote it, with `/`.
     pub name: &'a str,
     /// Empty for samples.
     pub bytes: &'a [u8],
     /// The path, if the source is a file. Samples are read from there, and files that the source references are searched next to it.
     pub path: Option<&'a Path>,
-    pub options: &'a Options,
+    pub options: &'a ImportOptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Options {
+pub struct ImportOptions {
     /// The types to import, by their names in the source. If empty, all types that no other type uses.
     pub types: Vec<String>,
     /// The names of existing contracts. A type with such a name stays a contract even if another type uses it.
@@ -237,7 +237,10 @@ impl FieldType {
 ///
 /// # Errors
 /// The source is not valid in its format, is too large, or contains something that a contract cannot express.
-pub fn import(format: Format, input: &Input<'_>) -> Result<Imported, ImportError> {
+pub fn import(
+    format: ImportFormat,
+    input: &ImportInput<'_>,
+) -> Result<ImportedContracts, ImportError> {
     if input.bytes.len() > MAX_BYTES {
         let message = format!(
             "the source has {} MiB, but the limit is {} MiB",
@@ -248,16 +251,18 @@ pub fn import(format: Format, input: &Input<'_>) -> Result<Imported, ImportError
     }
     let imported = match format {
         // These check the contracts themselves, to report errors at the matching location in the source.
-        Format::Go => return go::import(input),
-        Format::Rust => return rust::import(input),
-        Format::JsonSchema => json_schema::import(input),
-        Format::Odcs => odcs::import(input),
-        Format::Avro => avro::import(input),
-        Format::Protobuf => protobuf::import(input),
-        Format::Sql => sql::import(input),
-        Format::Csv | Format::Spreadsheet | Format::Json | Format::Parquet | Format::Arrow => {
-            sample::import(format, input)
-        }
+        ImportFormat::Go => return go::import(input),
+        ImportFormat::Rust => return rust::import(input),
+        ImportFormat::JsonSchema => json_schema::import(input),
+        ImportFormat::Odcs => odcs::import(input),
+        ImportFormat::Avro => avro::import(input),
+        ImportFormat::Protobuf => protobuf::import(input),
+        ImportFormat::Sql => sql::import(input),
+        ImportFormat::Csv
+        | ImportFormat::Spreadsheet
+        | ImportFormat::Json
+        | ImportFormat::Parquet
+        | ImportFormat::Arrow => sample::import(format, input),
     }?;
     remove_invalid_parts(imported, input)
 }
@@ -289,9 +294,9 @@ fn text<'b>(format: &'static str, bytes: &'b [u8]) -> Result<Cow<'b, str>, Impor
 /// Applies `--type` and `--name`: keeps only the requested contracts, and renames a single one.
 fn select_contracts(
     format: &'static str,
-    mut imported: Imported,
-    options: &Options,
-) -> Result<Imported, ImportError> {
+    mut imported: ImportedContracts,
+    options: &ImportOptions,
+) -> Result<ImportedContracts, ImportError> {
     let known: Vec<String> = imported
         .contracts
         .iter()
@@ -350,11 +355,11 @@ fn select_contracts(
 }
 
 /// A key with the default policies.
-fn key(columns: Vec<String>, primary: bool) -> Key {
-    Key {
+fn key(columns: Vec<String>, primary: bool) -> UniqueKey {
+    UniqueKey {
         columns,
         primary,
-        duplicates: Duplicates::default(),
+        duplicates: DuplicatePolicy::default(),
         order: None,
         on_fail: None,
     }

@@ -2,8 +2,8 @@
 
 use crate::contracts;
 use proptest::prelude::*;
-use runi_interop::generate::{Earlier, generate, merge};
-use runi_interop::import::{Format, Input, Options, import};
+use runi_interop::generate::{PreviousGeneration, generate, merge};
+use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
 use runi_lang::syntax::{FileKind, fmt, write};
 use runi_model::contract::Contract;
 
@@ -122,13 +122,13 @@ proptest! {
 fn generated_contracts_match_their_sources() {
     for (format, text) in [
         #[cfg(feature = "import-go")]
-        (Format::Go, include_str!("sources/models.go")),
-        (Format::Rust, include_str!("sources/models.rs")),
+        (ImportFormat::Go, include_str!("sources/models.go")),
+        (ImportFormat::Rust, include_str!("sources/models.rs")),
     ] {
-        let options = Options::default();
+        let options = ImportOptions::default();
         let imported = import(
             format,
-            &Input {
+            &ImportInput {
                 name: "s",
                 bytes: text.as_bytes(),
                 path: None,
@@ -209,14 +209,15 @@ fn parts_that_the_source_dropped_are_dropped() {
         &["@owner(shop)", "@rule \"two\": b > 2"],
     );
     let text = write::contract(&old).unwrap();
-    let generated = |earlier: &[Earlier]| generate(&new, Some(&text), earlier).unwrap().contract;
-    let first = Earlier {
+    let generated =
+        |earlier: &[PreviousGeneration]| generate(&new, Some(&text), earlier).unwrap().contract;
+    let first = PreviousGeneration {
         written: source.clone(),
         source: source.clone(),
     };
     assert_eq!(generated(std::slice::from_ref(&first)), wanted);
     // The contract was edited after the source had changed.
-    let edited = Earlier {
+    let edited = PreviousGeneration {
         written: old.clone(),
         source: new.clone(),
     };

@@ -1,7 +1,7 @@
 //! Every example of `docs/interop.md`.
 
 use runi_interop::export::{self, export};
-use runi_interop::import::{Format, Input, Options, import};
+use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, parse, write};
 use runi_model::contract::Contract;
@@ -47,17 +47,17 @@ fn every_example_is_correct() {
     let mut shown = 0;
     for fence in fences(&page) {
         if let Some(name) = fence.about.strip_prefix("source=") {
-            let format = Format::guess(name, fence.text.as_bytes())
+            let format = ImportFormat::guess(name, fence.text.as_bytes())
                 .unwrap_or_else(|| panic!("the format of {name} cannot be detected"));
             // Samples are read from the disk.
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join(name);
             fs::write(&path, &fence.text).unwrap();
-            let options = Options::default();
+            let options = ImportOptions::default();
             let bytes = if format.is_sample() { "" } else { &fence.text };
             let imported = import(
                 format,
-                &Input {
+                &ImportInput {
                     name,
                     bytes: bytes.as_bytes(),
                     path: Some(&path),
@@ -65,7 +65,7 @@ fn every_example_is_correct() {
                 },
             )
             .unwrap_or_else(|error| panic!("{name}: {error}"));
-            let line = |loss: &runi_interop::Loss| {
+            let line = |loss: &runi_interop::ConversionLoss| {
                 let line = loss
                     .line
                     .map_or_else(String::new, |line| format!(":{line}"));

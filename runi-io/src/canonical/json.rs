@@ -42,14 +42,14 @@ pub fn json_value(array: &ArrayRef, row: usize) -> Result<Value, StorageError> {
             let plain = DataType::List(Arc::new(Field::clone(item)));
             json_value(
                 &cast(&array.slice(row, 1), &plain)
-                    .map_err(StorageError::engine("cannot write a list as JSON"))?,
+                    .map_err(StorageError::context("cannot write a list as JSON"))?,
                 0,
             )?
         }
         // A value that would lose digits or keys is a string, like a decimal.
         ty if crate::json::is_json(ty) => {
             let texts = crate::json::texts(&array.slice(row, 1))
-                .map_err(StorageError::engine("cannot write a value as JSON"))?;
+                .map_err(StorageError::context("cannot write a value as JSON"))?;
             let text = texts.value(0);
             let is_same =
                 |value: &Value| serde_json::to_string(value).is_ok_and(|written| written == text);
@@ -115,7 +115,7 @@ pub fn flatten(batch: &RecordBatch) -> Result<RecordBatch, StorageError> {
         }
     }
     batch_of(Arc::new(Schema::new(fields)), columns, batch.num_rows())
-        .map_err(StorageError::engine("cannot flatten rows"))
+        .map_err(StorageError::context("cannot flatten rows"))
 }
 
 fn json_column(column: &ArrayRef) -> Result<ArrayRef, StorageError> {

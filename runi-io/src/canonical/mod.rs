@@ -159,7 +159,7 @@ pub(crate) fn write(array: &ArrayRef, row: usize, out: &mut String) -> Result<()
         | DataType::Map(_, _)
         | DataType::Null => write_to(out, json_value(array, row)?),
         other => {
-            return Err(StorageError::Engine {
+            return Err(StorageError::Other {
                 context: "cannot convert a value to text".to_owned(),
                 message: format!("values of type {other} have no canonical text"),
             });
@@ -206,5 +206,5 @@ fn write_to(out: &mut String, value: impl std::fmt::Display) {
 }
 
 fn recast(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, StorageError> {
-    cast(array, ty).map_err(StorageError::engine("cannot convert a value to text"))
+    cast(array, ty).map_err(StorageError::context("cannot convert a value to text"))
 }

@@ -5,20 +5,20 @@
 //! journal without a lock belongs to a run that was killed, or that could not publish all outputs. It is carried out in two places:
 //!
 //! - [`recover`], before a run opens its sources.
-//! - [`recover_abandoned`], when a sink claims an output that a killed run has claimed before, perhaps in another workspace.
+//! - [`recover_abandoned`], when a sink locks an output that a killed run has locked before, perhaps in another workspace.
 //!
 //! Each journal is sealed with the key of the user. A journal without a valid seal may have come with the workspace, for example from a
 //! repository. It is only carried out if a sink would be allowed to write to the same paths. The same applies to a copy of a workspace. A
 //! workspace that was moved keeps its journals.
 
 use super::trust::forbidden_step;
-use super::{Outcome, Running, Step};
+use super::{JournalStep, PublishOutcome, RunningMarker};
 use crate::alerts;
 use crate::connector::{Connector, Connectors};
-use crate::error::{StorageError, Unfinished, if_found};
+use crate::error::{StorageError, UnfinishedCommit, if_found};
 use crate::path::sync_parent;
 use crate::run_log::{RunLog, rfc3339};
-use crate::sink::Staged;
+use crate::sink::BoxedStagedOutput;
 use crate::temp::{self, create_locked, open_to_lock};
 use runi_model::diagnostics::run::INCOMPLETE_PUBLISH;
 use runi_model::record::{NotWritten, RunRecord, UnwrittenRecord};
@@ -31,35 +31,35 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// How long a sink waits while another process carries out the journal of a killed run.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Decision {
+pub struct CommitDecision {
     /// The workspace of the run.
     #[serde(default, with = "crate::path::exact")]
     pub(crate) root: PathBuf,
-    pub(crate) steps: Vec<Step>,
+    pub(crate) steps: Vec<JournalStep>,
     /// `None` if the run is not added to the run log.
-    pub(crate) run: Option<Running>,
+    pub(crate) run: Option<RunningMarker>,
 }
 
 /// A journal on the disk, which this process has locked, and the outputs that it needs.
 #[derive(Debug)]
 pub struct PublishJournal {
     path: PathBuf,
-    pub outputs: Vec<Staged>,
+    pub outputs: Vec<BoxedStagedOutput>,
     _file: File,
 }
 
 /// The publishes that were completed for other runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredCommits {
     /// The slugs of their scenarios; empty if the run has no record.
     pub completed: Vec<String>,
     /// The outputs of these runs that could not be written, with the slugs of their scenarios.
     pub refused: Vec<(String, UnwrittenRecord)>,
     /// The publishes that cannot be completed now. They only concern the scenarios that use one of their outputs.
-    pub unfinished: Vec<Unfinished>,
+    pub unfinished: Vec<UnfinishedCommit>,
 }
 
 /// The second line of a journal. It proves that this user has written the journal. `None` if there is no key.
@@ -72,9 +72,9 @@ impl PublishJournal {
     ///
     /// # Errors
     /// The run must not publish anything then. [`StorageError::Incomplete`] if the next run may publish its outputs in spite of the error.
-    pub fn write(root: &Path, decision: &Decision) -> Result<Self, StorageError> {
+    pub fn write(root: &Path, decision: &CommitDecision) -> Result<Self, StorageError> {
         let mut text = serde_json::to_vec(decision)
-            .map_err(StorageError::engine("cannot write the publish journal"))?;
+            .map_err(StorageError::context("cannot write the publish journal"))?;
         let seal = seal(root, &text);
         text.push(b'\n');
         text.extend(
@@ -138,7 +138,7 @@ impl PublishJournal {
 /// # Errors
 /// [`StorageError::Untrusted`] when a journal has no valid seal and would write where no sink may write, and [`StorageError::Io`] when `.runi`
 /// cannot be read.
-pub fn recover(root: &Path, connectors: &Connectors) -> Result<Recovered, StorageError> {
+pub fn recover(root: &Path, connectors: &Connectors) -> Result<RecoveredCommits, StorageError> {
     recover_all(root, connectors, Duration::ZERO)
 }
 
@@ -152,7 +152,7 @@ pub(crate) fn recover_abandoned(
 ) -> Result<bool, StorageError> {
     let target = crate::source::local::display_path(home, target);
 
-    let recovered = recover_all(home, connectors, PATIENCE).and_then(|recovered| {
+    let recovered = recover_all(home, connectors, RECOVERY_TIMEOUT).and_then(|recovered| {
         let unfinished = recovered
             .unfinished
             .into_iter()
@@ -177,9 +177,9 @@ pub(crate) fn recover_abandoned(
 fn recover_all(
     root: &Path,
     connectors: &Connectors,
-    patience: Duration,
-) -> Result<Recovered, StorageError> {
-    let mut recovered = Recovered::default();
+    timeout: Duration,
+) -> Result<RecoveredCommits, StorageError> {
+    let mut recovered = RecoveredCommits::default();
     let start = Instant::now();
 
     for path in journals(root, "")? {
@@ -197,8 +197,8 @@ fn recover_all(
                     ended => break ended?,
                 },
                 // Its run is still running, or another process is recovering it.
-                Err(TryLockError::WouldBlock) if patience.is_zero() => break,
-                Err(TryLockError::WouldBlock) if start.elapsed() >= patience => {
+                Err(TryLockError::WouldBlock) if timeout.is_zero() => break,
+                Err(TryLockError::WouldBlock) if start.elapsed() >= timeout => {
                     return Err(StorageError::Busy { path });
                 }
                 Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(5)),
@@ -245,7 +245,7 @@ fn read_journal(
     connectors: &Connectors,
     path: &Path,
     file: &mut File,
-) -> Result<Option<(Decision, Option<String>)>, StorageError> {
+) -> Result<Option<(CommitDecision, Option<String>)>, StorageError> {
     let mut text = Vec::new();
     file.read_to_end(&mut text)
         .map_err(StorageError::io("read", path))?;
@@ -256,7 +256,7 @@ fn read_journal(
     );
     let is_sealed =
         blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, text) == Some(given));
-    let mut decision = match serde_json::from_slice::<Decision>(text) {
+    let mut decision = match serde_json::from_slice::<CommitDecision>(text) {
         Ok(decision) => decision,
         // The seal is written last, so this journal is complete and some outputs may be committed.
         Err(error) if is_sealed => {
@@ -287,7 +287,7 @@ fn read_journal(
     };
 
     if decision.root != here {
-        for Step { prepared, .. } in &mut decision.steps {
+        for JournalStep { prepared, .. } in &mut decision.steps {
             if let Some(sink) = connectors
                 .named(&prepared.connector)
                 .and_then(Connector::sink)
@@ -306,7 +306,7 @@ fn recover_journal(
     connectors: &Connectors,
     path: &Path,
     file: &mut File,
-    recovered: &mut Recovered,
+    recovered: &mut RecoveredCommits,
 ) -> Result<(), StorageError> {
     // Another process has already recovered it.
     if !path.exists() {
@@ -340,11 +340,11 @@ fn complete(
     root: &Path,
     connectors: &Connectors,
     path: &Path,
-    decision: &Decision,
+    decision: &CommitDecision,
     doubt: Option<String>,
-    recovered: &mut Recovered,
+    recovered: &mut RecoveredCommits,
 ) -> Result<Option<RunRecord>, StorageError> {
-    let Decision { steps, run, .. } = decision;
+    let CommitDecision { steps, run, .. } = decision;
     if let Some(reason) = doubt
         && let Some(step) = forbidden_step(root, connectors, steps)?
     {
@@ -355,7 +355,7 @@ fn complete(
         });
     }
 
-    let outcome = Outcome::of(steps, connectors).map_err(|error| {
+    let outcome = PublishOutcome::of(steps, connectors).map_err(|error| {
         let (missing, cause) = if let StorageError::Incomplete { paths, error } = error {
             (paths, *error)
         } else {
@@ -363,7 +363,7 @@ fn complete(
         };
         let outputs = steps.iter().map(|step| step.output.path.clone()).collect();
         let (code, message) = (cause.code(), cause.to_string());
-        StorageError::Unfinished(Unfinished {
+        StorageError::Unfinished(UnfinishedCommit {
             journal: path.to_owned(),
             outputs,
             missing,
@@ -405,8 +405,8 @@ fn complete(
 }
 
 /// The final record of a run in the run log. If it exists, all outputs of the run are published.
-fn logged(root: &Path, run: Option<&Running>) -> Result<Option<RunRecord>, StorageError> {
-    let Some(Running { record, .. }) = run else {
+fn logged(root: &Path, run: Option<&RunningMarker>) -> Result<Option<RunRecord>, StorageError> {
+    let Some(RunningMarker { record, .. }) = run else {
         return Ok(None);
     };
     let is_final = |known: &RunRecord| {
@@ -425,7 +425,7 @@ fn logged(root: &Path, run: Option<&Running>) -> Result<Option<RunRecord>, Stora
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SweepReport {
     /// Publishes of other runs.
-    pub publishes: Recovered,
+    pub publishes: RecoveredCommits,
     /// The number of removed temporary files.
     pub files: usize,
 }

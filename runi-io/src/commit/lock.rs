@@ -1,7 +1,7 @@
-//! Claims outputs, so that only one run writes to each of them.
+//! Locks outputs, so that only one run writes to each of them.
 //!
-//! A claim is a locked file beside the output. So all workspaces that write to the same place see it, on one machine or on a shared disk. The
-//! system releases the lock when a process ends: a claim without a lock belongs to a killed run. If this run was publishing, the claim
+//! The lock is held on a file beside the output. So all workspaces that write to the same location see it, on one machine or on a shared disk. The
+//! system releases the lock when a process ends: an unlocked file belongs to a killed run. If this run was publishing, the lock file
 //! contains its workspace, which has a journal. The next run first completes this publish.
 
 use super::journal;
@@ -25,13 +25,13 @@ use uuid::Uuid;
 
 const PREFIX: &str = "claim-";
 
-/// A sweep may lock a claim for a moment.
+/// A sweep may hold a lock for a moment.
 const WAIT: Duration = Duration::from_millis(10);
 const WAITS: usize = 5;
 
 /// The right to write an output, until the file is removed.
 #[derive(Debug)]
-pub struct Claim {
+pub struct OutputLock {
     pub path: PathBuf,
     /// The names of all staged files of this output start with this.
     output: String,
@@ -42,15 +42,15 @@ pub struct Claim {
     is_needed: AtomicBool,
 }
 
-/// The claims of runs that publish one after the other. They can write to the same table at the same time.
+/// The locks of runs that publish one after the other. They can write to the same table at the same time.
 #[derive(Debug, Clone, Default)]
-pub struct Claims(Arc<Mutex<BTreeMap<PathBuf, Shared>>>);
+pub struct OutputLocks(Arc<Mutex<BTreeMap<PathBuf, SharedLock>>>);
 
-/// A claim, and the number of sinks that use it.
-type Shared = (Arc<Claim>, usize);
+/// A lock, and the number of sinks that use it.
+type SharedLock = (Arc<OutputLock>, usize);
 
-impl Claims {
-    /// As [`Claim::take`], but shares a claim that one of these runs has. Call [`Claims::release`] once for each result.
+impl OutputLocks {
+    /// As [`OutputLock::take`], but shares a lock that one of these runs has. Call [`OutputLocks::release`] once for each result.
     pub fn take(
         &self,
         root: &Path,
@@ -58,38 +58,38 @@ impl Claims {
         place: &Path,
         list: &mut TempList,
         recovery: &Connectors,
-    ) -> Result<Arc<Claim>, StorageError> {
-        let mut claims = lock(&self.0);
-        if let Some((claim, users)) = claims.get_mut(target) {
-            list.add(&claim.path)?;
+    ) -> Result<Arc<OutputLock>, StorageError> {
+        let mut output_locks = lock(&self.0);
+        if let Some((output_lock, users)) = output_locks.get_mut(target) {
+            list.add(&output_lock.path)?;
             *users += 1;
-            return Ok(Arc::clone(claim));
+            return Ok(Arc::clone(output_lock));
         }
-        let claim = Arc::new(Claim::take(root, target, place, list, recovery)?);
-        claims.insert(target.to_owned(), (Arc::clone(&claim), 1));
-        Ok(claim)
+        let output_lock = Arc::new(OutputLock::take(root, target, place, list, recovery)?);
+        output_locks.insert(target.to_owned(), (Arc::clone(&output_lock), 1));
+        Ok(output_lock)
     }
 
-    /// Gives up a claim. Its file stays if a publish journal needs it. Returns false if the file should be removed, but this has failed.
+    /// Gives up a lock. Its file stays if a publish journal needs it. Returns false if the file should be removed, but this has failed.
     pub fn release(&self, target: &Path, is_needed: bool) -> bool {
-        let mut claims = lock(&self.0);
-        let Some((claim, users)) = claims.get_mut(target) else {
+        let mut output_locks = lock(&self.0);
+        let Some((output_lock, users)) = output_locks.get_mut(target) else {
             return true;
         };
-        claim.is_needed.fetch_or(is_needed, Relaxed);
+        output_lock.is_needed.fetch_or(is_needed, Relaxed);
         *users -= 1;
         if *users > 0 {
             return true;
         }
         // Remove the file before its lock is free, because it belongs to the next run then.
-        let is_done = claim.is_needed.load(Relaxed)
-            || remove(&claim.path).is_ok() && remove_if_empty(&claim.path).is_ok();
-        claims.remove(target);
+        let is_done = output_lock.is_needed.load(Relaxed)
+            || remove(&output_lock.path).is_ok() && remove_if_empty(&output_lock.path).is_ok();
+        output_locks.remove(target);
         is_done
     }
 }
 
-impl Claim {
+impl OutputLock {
     fn new(path: PathBuf, output: String, file: File) -> Self {
         Self {
             path,
@@ -100,11 +100,11 @@ impl Claim {
         }
     }
 
-    /// Claims `target`, which must be a resolved path, for a run of the workspace `root`. The claim is beside the files in `place`. If a
-    /// killed run has claimed the target before, this first completes its publish.
+    /// Locks `target`, which must be a resolved path, for a run of the workspace `root`. The lock is beside the files in `place`. If a
+    /// killed run has locked the target before, this first completes its publish.
     ///
     /// # Errors
-    /// [`StorageError::Busy`] if another run has the claim.
+    /// [`StorageError::Busy`] if another run has the lock.
     fn take(
         root: &Path,
         target: &Path,
@@ -112,8 +112,8 @@ impl Claim {
         list: &mut TempList,
         recovery: &Connectors,
     ) -> Result<Self, StorageError> {
-        // The files of all object stores are staged in one place, so their whole address counts.
-        let name = if crate::path::address(target).is_some() {
+        // The files of all object stores are staged in one location, so their whole address counts.
+        let name = if crate::path::remote_address(target).is_some() {
             target.as_os_str()
         } else {
             target.file_name().unwrap_or_default()
@@ -151,7 +151,7 @@ impl Claim {
         })
     }
 
-    /// Writes the workspace of the run into the claim. Call this before the run can have a journal.
+    /// Writes the workspace of the run into the lock file. Call this before the run can have a journal.
     pub fn name_workspace(&self, root: &Path) -> Result<(), StorageError> {
         if self.is_named.load(Relaxed) {
             return Ok(());
@@ -195,18 +195,18 @@ fn create_or_open(path: &Path) -> io::Result<(File, bool)> {
     }
 }
 
-/// Completes the publish of a killed run, or removes its staged files if nobody can complete it. Then removes its claim, whose lock the caller
+/// Completes the publish of a killed run, or removes its staged files if nobody can complete it. Then removes its lock file, whose lock the caller
 /// must have.
 fn clear(
     root: &Path,
     target: &Path,
     path: &Path,
-    claim: &mut File,
+    output_lock: &mut File,
     output: &str,
     recovery: &Connectors,
 ) -> Result<(), StorageError> {
     let is_abandoned =
-        match Home::read(root, path, claim).map_err(StorageError::io("read", path))? {
+        match LockOwner::read(root, path, output_lock).map_err(StorageError::io("read", path))? {
             Some(home) => {
                 journal::recover_abandoned(root, &home.path, target, recovery)? && home.is_here
             }
@@ -231,18 +231,18 @@ fn clear(
     remove(path).map(drop)
 }
 
-/// The workspace in a claim.
-struct Home {
+/// The workspace in a lock file.
+struct LockOwner {
     path: PathBuf,
     /// Whether it is on this machine. On a shared disk, other machines can have another workspace with the same path.
     is_here: bool,
 }
 
-impl Home {
-    /// `None` if the run of the claim has no journal.
-    fn read(root: &Path, path: &Path, claim: &mut File) -> io::Result<Option<Self>> {
+impl LockOwner {
+    /// `None` if the run of the lock has no journal.
+    fn read(root: &Path, path: &Path, output_lock: &mut File) -> io::Result<Option<Self>> {
         let mut text = Vec::new();
-        claim.read_to_end(&mut text)?;
+        output_lock.read_to_end(&mut text)?;
         let mut parts = text.split(|byte| *byte == b'\0');
         let (name, given) = (
             parts.next().unwrap_or_default(),
@@ -262,26 +262,27 @@ impl Home {
     }
 }
 
-/// Proves that this user has written a claim on this machine.
+/// Proves that this user has written a lock file on this machine.
 fn seal(root: &Path, home: &[u8]) -> Option<blake3::Hash> {
     Some(UserKey::for_workspace(root)?.seal("claim", home))
 }
 
-/// Whether a temporary file is a claim.
-pub(crate) fn is_claim(path: &Path) -> bool {
+/// Whether a temporary file is a lock file.
+pub(crate) fn is_lock_file(path: &Path) -> bool {
     path.file_name()
         .is_some_and(|name| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()))
 }
 
-/// Removes a claim, if it belongs to a killed run of the workspace `root`, which must be a resolved path.
+/// Removes a lock file, if it belongs to a killed run of the workspace `root`, which must be a resolved path.
 pub(crate) fn remove_dead(root: &Path, path: &Path) -> Result<(), StorageError> {
     state::check_file(path)?;
-    let Some(mut claim) = if_found(open_to_lock(path)).map_err(StorageError::io("read", path))?
+    let Some(mut output_lock) =
+        if_found(open_to_lock(path)).map_err(StorageError::io("read", path))?
     else {
         return Ok(());
     };
-    let is_dead = claim.try_lock().is_ok() && state::is_at(&claim, path);
-    let is_ours = Home::read(root, path, &mut claim)
+    let is_dead = output_lock.try_lock().is_ok() && state::is_at(&output_lock, path);
+    let is_ours = LockOwner::read(root, path, &mut output_lock)
         .is_ok_and(|home| home.is_none_or(|home| home.path == root));
     if is_dead && is_ours {
         remove(path).map(drop)

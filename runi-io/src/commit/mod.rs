@@ -13,13 +13,15 @@ mod journal;
 pub(crate) mod lock;
 mod trust;
 
-pub use journal::{PublishJournal, Recovered, SweepReport, is_publishing, recover, sweep};
-pub use lock::{Claim, Claims};
+pub use journal::{PublishJournal, RecoveredCommits, SweepReport, is_publishing, recover, sweep};
+pub use lock::{OutputLock, OutputLocks};
 
 use crate::connector::{Connector, Connectors, DeliveryGuarantee};
 use crate::error::StorageError;
-use crate::sink::{Batch, Ending, PreparedCommit, Published, Staged};
-use journal::Decision;
+use crate::sink::{
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, PreparedCommit,
+};
+use journal::CommitDecision;
 use runi_model::ir::AlertNode;
 use runi_model::record::{FileRecord, RunError, RunRecord, RunStatus, UnwrittenRecord};
 use serde::{Deserialize, Serialize};
@@ -29,7 +31,7 @@ use std::path::Path;
 
 /// One output in a publish journal.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Step {
+pub struct JournalStep {
     pub(crate) output: FileRecord,
     #[serde(flatten)]
     pub(crate) prepared: PreparedCommit,
@@ -37,7 +39,7 @@ pub struct Step {
 
 /// A run that is not in the run log yet. If it is killed, the next run adds it and sends its alerts.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Running {
+pub struct RunningMarker {
     /// The record that the run will have if it succeeds.
     pub record: RunRecord,
     pub alerts: Vec<AlertNode>,
@@ -45,7 +47,7 @@ pub struct Running {
 
 /// What a publish has done.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct PublishOutcome {
     pub written: Vec<FileRecord>,
     pub unwritten: Vec<UnwrittenRecord>,
 }
@@ -61,19 +63,19 @@ pub struct Outcome {
 pub fn publish(
     root: &Path,
     connectors: &Connectors,
-    mut outputs: Vec<(String, Staged)>,
-    batch: &Batch,
-    run: Option<Running>,
-) -> Result<(Outcome, PublishJournal), StorageError> {
-    let prepare = |(name, output): &mut (String, Staged)| {
-        let Published {
+    mut outputs: Vec<(String, BoxedStagedOutput)>,
+    batch: &BatchIdentity,
+    run: Option<RunningMarker>,
+) -> Result<(PublishOutcome, PublishJournal), StorageError> {
+    let prepare = |(name, output): &mut (String, BoxedStagedOutput)| {
+        let CommittedOutput {
             path,
             bytes,
             digest,
             rows,
         } = output.published();
         let path = crate::source::local::display_path(root, &path);
-        Ok(Step {
+        Ok(JournalStep {
             output: FileRecord {
                 name: name.clone(),
                 path,
@@ -89,7 +91,7 @@ pub fn publish(
         .map(prepare)
         .collect::<Result<Vec<_>, StorageError>>()?;
 
-    let decision = Decision {
+    let decision = CommitDecision {
         root: root
             .canonicalize()
             .map_err(StorageError::io("read", root))?,
@@ -103,7 +105,7 @@ pub fn publish(
     let mut journal = journal?;
     journal.outputs = outputs.into_iter().map(|(_, output)| output).collect();
 
-    let outcome = Outcome::of(&decision.steps, connectors)?;
+    let outcome = PublishOutcome::of(&decision.steps, connectors)?;
     Ok((outcome, journal))
 }
 
@@ -118,9 +120,9 @@ enum CommitPhase {
 
 /// Groups the steps, with their indexes, by connector, which may commit them in one transaction.
 fn commit_order<'a>(
-    steps: &'a [Step],
+    steps: &'a [JournalStep],
     connectors: &Connectors,
-) -> BTreeMap<(CommitPhase, &'a str), BTreeMap<usize, &'a Step>> {
+) -> BTreeMap<(CommitPhase, &'a str), BTreeMap<usize, &'a JournalStep>> {
     let mut groups: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
     for (index, step) in steps.iter().enumerate() {
         let name = step.prepared.connector.as_str();
@@ -136,10 +138,10 @@ fn commit_order<'a>(
     groups
 }
 
-impl Outcome {
+impl PublishOutcome {
     /// Publishes all outputs of a decision that are not published yet.
-    pub fn of(steps: &[Step], connectors: &Connectors) -> Result<Self, StorageError> {
-        let mut endings: BTreeMap<usize, Ending> = BTreeMap::new();
+    pub fn of(steps: &[JournalStep], connectors: &Connectors) -> Result<Self, StorageError> {
+        let mut commit_outcomes: BTreeMap<usize, CommitOutcome> = BTreeMap::new();
         let mut failed: Option<StorageError> = None;
         for ((phase, name), group) in commit_order(steps, connectors) {
             let results = match connectors.named(name).and_then(Connector::sink) {
@@ -158,8 +160,8 @@ impl Outcome {
 
             for (index, result) in group.into_keys().zip(results) {
                 match result {
-                    Ok(ending) => {
-                        endings.insert(index, ending);
+                    Ok(commit_outcome) => {
+                        commit_outcomes.insert(index, commit_outcome);
                     }
                     Err(error) => {
                         failed.get_or_insert(error);
@@ -176,7 +178,7 @@ impl Outcome {
         let missing = steps
             .iter()
             .enumerate()
-            .filter(|(at, _)| !endings.contains_key(at));
+            .filter(|(at, _)| !commit_outcomes.contains_key(at));
         let missing: Vec<String> = missing.map(|(_, step)| step.output.path.clone()).collect();
         if !missing.is_empty() {
             let error = failed.unwrap_or_else(|| {
@@ -191,10 +193,12 @@ impl Outcome {
             });
         }
         let mut outcome = Self::default();
-        for (Step { output, .. }, ending) in steps.iter().zip(endings.into_values()) {
-            match ending {
-                Ending::Published => outcome.written.push(output.clone()),
-                Ending::NotWritten(reason) => {
+        for (JournalStep { output, .. }, commit_outcome) in
+            steps.iter().zip(commit_outcomes.into_values())
+        {
+            match commit_outcome {
+                CommitOutcome::Published => outcome.written.push(output.clone()),
+                CommitOutcome::NotWritten(reason) => {
                     outcome.unwritten.push(UnwrittenRecord {
                         name: output.name.clone(),
                         path: output.path.clone(),

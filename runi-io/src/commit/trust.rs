@@ -1,6 +1,6 @@
 //! Decides whether an unsigned commit journal, which may have come with a repository, is safe to recover.
 
-use super::Step;
+use super::JournalStep;
 use crate::connector::{Connector, Connectors};
 use crate::error::StorageError;
 use crate::path::{is_hidden, linked_log};
@@ -15,13 +15,13 @@ use std::path::{Component, Path, PathBuf};
 pub(crate) fn forbidden_step(
     root: &Path,
     connectors: &Connectors,
-    steps: &[Step],
+    steps: &[JournalStep],
 ) -> Result<Option<String>, StorageError> {
     let root = root
         .canonicalize()
         .map_err(StorageError::io("read", root))?;
 
-    for Step { output, prepared } in steps {
+    for JournalStep { output, prepared } in steps {
         let sink = connectors
             .named(&prepared.connector)
             .and_then(Connector::sink)

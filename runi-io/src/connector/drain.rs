@@ -1,8 +1,8 @@
-//! Reads a place from its start to its end, outside of a run.
+//! Reads a location from its start to its end, outside of a run.
 
 use super::registry::Connectors;
 use crate::error::StorageError;
-use crate::source::{Decoded, InputFile, OpenSource, ReadOptions, SourceSpec};
+use crate::source::{DecodedBatch, InputFile, OpenSource, ReadOptions, SourceSpec};
 use crate::types::from_arrow;
 use arrow::datatypes::Schema;
 use runi_model::contract::{Contract, Field};
@@ -22,11 +22,11 @@ pub fn contract_of(name: &str, schema: &Schema) -> Contract {
     }
 }
 
-/// Reads exactly this location, even if the environment has a place of its own. See [`drain`].
+/// Reads exactly this location, even if the environment has a location of its own. See [`drain`].
 pub fn read_all<E: From<StorageError>>(
     connectors: &Connectors,
     spec: &SourceSpec<'_>,
-    each: &mut dyn FnMut(Decoded) -> Result<(), E>,
+    each: &mut dyn FnMut(DecodedBatch) -> Result<(), E>,
 ) -> Result<Vec<InputFile>, E> {
     let key = connectors.key(spec.location)?;
     drain(
@@ -41,10 +41,10 @@ pub fn read_all<E: From<StorageError>>(
     )
 }
 
-/// Calls `each` with all batches, and returns the files. There are none if nothing exists at the place.
+/// Calls `each` with all batches, and returns the files. There are none if nothing exists at the location.
 pub fn drain<E: From<StorageError>>(
     source: Result<OpenSource, StorageError>,
-    each: &mut dyn FnMut(Decoded) -> Result<(), E>,
+    each: &mut dyn FnMut(DecodedBatch) -> Result<(), E>,
 ) -> Result<Vec<InputFile>, E> {
     let source = match source {
         Err(StorageError::NoInput { .. }) => return Ok(Vec::new()),

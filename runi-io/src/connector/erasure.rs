@@ -3,7 +3,7 @@
 use crate::error::StorageError;
 use arrow::array::RecordBatch;
 use arrow::buffer::BooleanBuffer;
-use runi_model::ir::Location;
+use runi_model::ir::DataLocation;
 use serde::Serialize;
 use std::fmt::Debug;
 use std::path::Path;
@@ -15,7 +15,7 @@ pub trait ErasureFilter: Send {
     /// The columns that identify the subject.
     fn columns(&self) -> Vec<&String>;
 
-    /// Whether [`ErasureFilter::sift`] needs this column to decide.
+    /// Whether [`ErasureFilter::match_rows`] needs this column to decide.
     fn needs(&self, column: &str) -> bool;
 
     /// Whether a column that no sink writes any more may still identify the subject. Matches in
@@ -26,7 +26,7 @@ pub trait ErasureFilter: Send {
     ///
     /// # Errors
     /// After an interrupt, and when a value cannot be converted to a string.
-    fn sift(&mut self, batch: &RecordBatch) -> Result<Sifted, StorageError>;
+    fn match_rows(&mut self, batch: &RecordBatch) -> Result<RowMatches, StorageError>;
 }
 
 /// The table that an [`Eraser`] works on.
@@ -34,7 +34,7 @@ pub trait ErasureFilter: Send {
 pub struct ErasureSpec<'a> {
     /// The workspace.
     pub root: &'a Path,
-    pub location: &'a Location,
+    pub location: &'a DataLocation,
     pub interrupt: &'a Arc<AtomicBool>,
     /// Versioned tables call this after they are locked and before they delete old versions, which
     /// an incremental reader may still need. An error cancels the erasure.
@@ -51,7 +51,7 @@ pub trait Eraser: Debug + Send + Sync {
         &self,
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
-    ) -> Result<Found, StorageError>;
+    ) -> Result<ErasureMatches, StorageError>;
 
     /// Deletes the matching rows atomically, and counts them.
     ///
@@ -61,24 +61,24 @@ pub trait Eraser: Debug + Send + Sync {
         &self,
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
-    ) -> Result<Found, StorageError>;
+    ) -> Result<ErasureMatches, StorageError>;
 
     /// Tells the user where the system retains deleted rows, such as in a write-ahead log.
-    fn retention_note(&self, _location: &Location) -> Option<&'static str> {
+    fn retention_note(&self, _location: &DataLocation) -> Option<&'static str> {
         None
     }
 }
 
 /// One bit for each row.
-pub struct Sifted {
+pub struct RowMatches {
     pub own: BooleanBuffer,
     /// The rows that name the person, but may be about somebody else.
     pub shared: BooleanBuffer,
 }
 
-/// The rows of a place that have to do with the person.
+/// The rows of a location that have to do with the person.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct Found {
+pub struct ErasureMatches {
     pub rows: u64,
     /// Those in earlier versions of a Delta table, or behind a deletion vector.
     pub old_rows: u64,
@@ -89,7 +89,7 @@ pub struct Found {
     pub is_in_paths: bool,
 }
 
-impl Found {
+impl ErasureMatches {
     pub fn add(&mut self, other: Self) {
         self.rows += other.rows;
         self.old_rows += other.old_rows;
@@ -98,10 +98,10 @@ impl Found {
     }
 
     /// Adds a batch, and returns the person's own rows.
-    pub fn count(&mut self, sifted: Sifted) -> arrow::buffer::BooleanBuffer {
-        self.rows += sifted.own.count_set_bits() as u64;
-        self.shared_rows += sifted.shared.count_set_bits() as u64;
-        sifted.own
+    pub fn count(&mut self, row_matches: RowMatches) -> arrow::buffer::BooleanBuffer {
+        self.rows += row_matches.own.count_set_bits() as u64;
+        self.shared_rows += row_matches.shared.count_set_bits() as u64;
+        row_matches.own
     }
 
     #[must_use]

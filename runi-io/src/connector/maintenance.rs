@@ -1,6 +1,6 @@
 //! Table maintenance that a stream performs between its batches.
 
-use super::state::Target;
+use super::state::StateTarget;
 use crate::error::StorageError;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ pub trait TableMaintenance: Debug + Send + Sync {
     ///
     /// # Errors
     /// When the table cannot be changed.
-    fn delete_checkpoint(&self, target: &Target<'_>, id: i64) -> Result<(), StorageError>;
+    fn delete_checkpoint(&self, target: &StateTarget<'_>, id: i64) -> Result<(), StorageError>;
 
     /// Starts to compact recent small files in the background.
     ///
@@ -20,7 +20,7 @@ pub trait TableMaintenance: Debug + Send + Sync {
     /// When the table cannot be read.
     fn start_compaction(
         &self,
-        target: &Target<'_>,
+        target: &StateTarget<'_>,
         interrupt: &Arc<AtomicBool>,
     ) -> Result<Box<dyn PendingCompaction>, StorageError>;
 
@@ -30,7 +30,7 @@ pub trait TableMaintenance: Debug + Send + Sync {
     /// When the table cannot be changed.
     fn expire_versions(
         &self,
-        target: &Target<'_>,
+        target: &StateTarget<'_>,
         interrupt: &Arc<AtomicBool>,
     ) -> Result<(), StorageError>;
 }

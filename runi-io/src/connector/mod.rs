@@ -34,19 +34,22 @@ mod registry;
 mod state;
 
 pub use drain::{contract_of, drain, read_all};
-pub use erasure::{Eraser, ErasureFilter, ErasureSpec, Found, Sifted};
+pub use erasure::{Eraser, ErasureFilter, ErasureMatches, ErasureSpec, RowMatches};
 pub use maintenance::{PendingCompaction, TableMaintenance};
-pub use redirect::OwnPlace;
+pub use redirect::OwnLocation;
 pub use registry::Connectors;
-pub use state::{CheckpointStore, Done, MarkerStore, NOTES, Target, parse};
+pub use state::{
+    CheckpointStore, IntervalCompletion, MarkerStore, SINK_STATE_DIRECTORY, StateTarget,
+    parse_marker,
+};
 
 use crate::error::StorageError;
 use crate::sink::journaled::Journaled;
-use crate::sink::{DynSink, Sink, SinkSpec, TransactionalSink};
+use crate::sink::{DynSink, SinkSpec, SinkWriter, TransactionalSink};
 use crate::source::{
     ChangeSource, DataFile, LogSource, OpenSource, ReadOptions, Source, SourceSpec,
 };
-use runi_model::ir::Location;
+use runi_model::ir::DataLocation;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -63,7 +66,7 @@ pub enum DeliveryGuarantee {
 #[derive(Debug, Clone)]
 pub struct Connector {
     name: &'static str,
-    handles: fn(&Location) -> bool,
+    handles: fn(&DataLocation) -> bool,
     delivery: DeliveryGuarantee,
     sink: Option<Arc<DynSink>>,
     source: Option<Arc<dyn Source>>,
@@ -79,7 +82,7 @@ impl Connector {
     /// Creates a connector without capabilities. `name` identifies it in commit journals, so it must
     /// be unique and stable.
     #[must_use]
-    pub fn new(name: &'static str, handles: fn(&Location) -> bool) -> Self {
+    pub fn new(name: &'static str, handles: fn(&DataLocation) -> bool) -> Self {
         Self {
             name,
             handles,
@@ -231,7 +234,7 @@ impl Connector {
     ///
     /// # Errors
     /// Also fails if the connector is read-only.
-    pub fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+    pub fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
         self.sink()
             .ok_or_else(|| StorageError::no_connector(spec.location))?
             .begin(spec)

@@ -1,25 +1,25 @@
-//! Development beside production: all outputs of an environment go to a place of their own.
+//! Development beside production: all outputs of an environment go to a location of their own.
 
-use runi_model::ir::{Format, Location, path_in_place};
+use runi_model::ir::{DataLocation, StorageFormat, path_in_location};
 use runi_state as state;
 
-/// A place for the outputs of an environment.
+/// A location for the outputs of an environment.
 #[derive(Debug, Clone)]
-pub struct OwnPlace {
+pub struct OwnLocation {
     /// A directory or an address.
     pub path: String,
     /// The name of the environment. The schemas of databases and the names of topics begin with it.
     pub environment: String,
 }
 
-impl OwnPlace {
+impl OwnLocation {
     /// Where an output with this location is.
     #[must_use]
-    pub fn of(&self, location: &Location) -> Location {
+    pub fn of(&self, location: &DataLocation) -> DataLocation {
         let path = &location.path;
-        // Nobody knows a harmless place at the other end of a plugin's connector.
+        // Nobody knows a harmless location at the other end of a plugin's connector.
         if location.plugin_connector().is_some() {
-            return Location::new(path_in_place(&self.path, path), Format::Arrow);
+            return DataLocation::new(path_in_location(&self.path, path), StorageFormat::Arrow);
         }
         let path = match (location.format.connection(), path.rsplit_once('/')) {
             (Some(_), Some((database, table))) => {
@@ -27,9 +27,9 @@ impl OwnPlace {
             }
             // The state of the workspace, such as quarantines.
             _ if std::path::Path::new(path).starts_with(state::DIRECTORY) => path.clone(),
-            _ => path_in_place(&self.path, path),
+            _ => path_in_location(&self.path, path),
         };
-        Location {
+        DataLocation {
             path,
             ..location.clone()
         }

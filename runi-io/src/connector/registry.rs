@@ -1,13 +1,13 @@
 //! Resolves locations to connectors.
 
 use super::Connector;
-use super::redirect::OwnPlace;
+use super::redirect::OwnLocation;
 use crate::error::StorageError;
 use crate::secret::file_key::FileKeys;
 use crate::secret::{FileKey, SecretOrigin};
-use crate::sink::{DynSink, Sink, SinkSpec};
-use crate::source::{DataFile, OpenSource, ReadOptions, SourceSpec, content};
-use runi_model::ir::{Location, WriteMode};
+use crate::sink::{DynSink, SinkSpec, SinkWriter};
+use crate::source::{DataFile, OpenSource, ReadOptions, SourceSpec, content_digest};
+use runi_model::ir::{DataLocation, WriteMode};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Default)]
 pub struct Connectors {
     registered: Vec<Connector>,
-    /// Where sinks write instead of their own places. Sources read there what exists.
-    outputs: Option<OwnPlace>,
+    /// Where sinks write instead of their own locations. Sources read there what exists.
+    outputs: Option<OwnLocation>,
     /// Whether only sources use `outputs`.
     writes_in_place: bool,
     keys: FileKeys,
@@ -51,9 +51,9 @@ impl Connectors {
         self
     }
 
-    /// Lets all sinks write to another place than their own. Sources read there what exists, and everything else from its own place.
+    /// Lets all sinks write to another location than their own. Sources read there what exists, and everything else from its own location.
     #[must_use]
-    pub fn with_outputs(self, outputs: OwnPlace) -> Self {
+    pub fn with_outputs(self, outputs: OwnLocation) -> Self {
         Self {
             outputs: Some(outputs),
             ..self
@@ -77,7 +77,7 @@ impl Connectors {
     ///
     /// # Errors
     /// When there is no such secret, or it is not a key.
-    pub fn key(&self, location: &Location) -> Result<Option<FileKey>, StorageError> {
+    pub fn key(&self, location: &DataLocation) -> Result<Option<FileKey>, StorageError> {
         location
             .encryption_key()
             .map(|reference| self.keys.find(reference))
@@ -105,7 +105,7 @@ impl Connectors {
     ///
     /// # Errors
     /// When no connector handles it.
-    pub fn get(&self, location: &Location) -> Result<&Connector, StorageError> {
+    pub fn get(&self, location: &DataLocation) -> Result<&Connector, StorageError> {
         self.registered
             .iter()
             .rfind(|connector| (connector.handles)(location))
@@ -133,14 +133,18 @@ impl Connectors {
         }
 
         let files = self.files(spec).ok().filter(|files| !files.is_empty())?;
-        files.iter().map(|file| content(file).ok()).collect()
+        files.iter().map(|file| content_digest(file).ok()).collect()
     }
 
     /// The names of the files or objects that match a pattern, regardless of redirected outputs.
     ///
     /// # Errors
     /// When they cannot be listed.
-    pub fn file_names(&self, pattern: &Location, root: &Path) -> Result<Vec<String>, StorageError> {
+    pub fn file_names(
+        &self,
+        pattern: &DataLocation,
+        root: &Path,
+    ) -> Result<Vec<String>, StorageError> {
         let spec = SourceSpec::of(&pattern.path, pattern, None, root);
         let files = self.get(pattern)?.existing_files(&spec)?;
         Ok(files.iter().map(|file| file.name.to_string()).collect())
@@ -196,7 +200,7 @@ impl Connectors {
 
     /// # Errors
     /// As [`Connectors::get`] and [`Connector::write`].
-    pub fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+    pub fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
         let spec = &SinkSpec {
             key: self.key(spec.location)?,
             ..spec.clone()
@@ -217,7 +221,7 @@ impl Connectors {
     }
 
     /// Where a sink with this location writes.
-    pub fn written(&self, location: &Location) -> Location {
+    pub fn written(&self, location: &DataLocation) -> DataLocation {
         self.outputs
             .as_ref()
             .filter(|_| !self.writes_in_place)

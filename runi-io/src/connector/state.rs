@@ -2,53 +2,53 @@
 
 use crate::error::StorageError;
 use runi_model::interval::Interval;
-use runi_model::ir::Location;
+use runi_model::ir::DataLocation;
 use std::fmt::Debug;
 use std::path::Path;
 
-/// The directory for positions and notes. Readers of tables skip names that start with `_`.
-pub const NOTES: &str = "_runi";
+/// The directory for checkpoints and markers. Readers of tables skip names that start with `_`.
+pub const SINK_STATE_DIRECTORY: &str = "_runi";
 
-/// A place to which a scenario writes.
+/// A location to which a scenario writes.
 #[derive(Debug, Clone, Copy)]
-pub struct Target<'a> {
+pub struct StateTarget<'a> {
     /// The workspace.
     pub root: &'a Path,
-    pub location: &'a Location,
-    /// See [`Batch::series`](crate::sink::Batch::series).
-    pub series: &'a str,
+    pub location: &'a DataLocation,
+    /// See [`BatchIdentity::writer_id`](crate::sink::BatchIdentity::writer_id).
+    pub writer_id: &'a str,
 }
 
-impl Target<'_> {
-    /// The path or the address of the directory with the notes. Each of them is the name of an empty file, so one listing reads them all.
-    pub fn notes(&self) -> String {
-        let series = blake3::hash(self.series.as_bytes()).to_hex();
+impl StateTarget<'_> {
+    /// The path or the address of the directory with the markers. Each of them is the name of an empty file, so one listing reads them all.
+    pub fn marker_directory(&self) -> String {
+        let writer_id = blake3::hash(self.writer_id.as_bytes()).to_hex();
         format!(
-            "{}/{NOTES}/intervals-{}",
+            "{}/{SINK_STATE_DIRECTORY}/intervals-{}",
             self.location.path.trim_end_matches('/'),
-            series.get(..16).unwrap_or_default()
+            writer_id.get(..16).unwrap_or_default()
         )
     }
 }
 
 /// The run that has processed an interval.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Done {
+pub struct IntervalCompletion {
     /// It sorts by time.
     pub run_id: String,
     /// A prefix of the digest of the scenario and its contracts.
     pub code: String,
 }
 
-pub fn parse(note: &str) -> Option<(Interval, Done)> {
-    let (interval, rest) = note.split_once('_')?;
+pub fn parse_marker(marker: &str) -> Option<(Interval, IntervalCompletion)> {
+    let (interval, rest) = marker.split_once('_')?;
     let (run_id, code) = rest.split_once('_')?;
     let is_plain = rest
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     is_plain.then_some((
         interval.parse().ok()?,
-        Done {
+        IntervalCompletion {
             run_id: run_id.to_owned(),
             code: code.to_owned(),
         },
@@ -57,13 +57,17 @@ pub fn parse(note: &str) -> Option<(Interval, Done)> {
 
 /// Reads the checkpoints that a sink commits atomically with its rows.
 pub trait CheckpointStore: Debug + Send + Sync {
-    /// Returns the bytes of the last [`NewPosition`](crate::sink::NewPosition) that this writer
+    /// Returns the bytes of the last [`NewCheckpoint`](crate::sink::NewCheckpoint) that this writer
     /// committed, or `None` if the table or the checkpoint does not exist. `sink` is a name for
     /// error messages.
     ///
     /// # Errors
     /// When the table exists but cannot be read.
-    fn checkpoint(&self, target: &Target<'_>, sink: &str) -> Result<Option<Vec<u8>>, StorageError>;
+    fn checkpoint(
+        &self,
+        target: &StateTarget<'_>,
+        sink: &str,
+    ) -> Result<Option<Vec<u8>>, StorageError>;
 }
 
 /// Records which intervals a target contains. Markers must disappear when the target is dropped.
@@ -72,19 +76,19 @@ pub trait MarkerStore: Debug + Send + Sync {
     ///
     /// # Errors
     /// When the target exists but cannot be read.
-    fn markers(&self, target: &Target<'_>) -> Result<Vec<String>, StorageError>;
+    fn markers(&self, target: &StateTarget<'_>) -> Result<Vec<String>, StorageError>;
 
     /// Stores a marker, which is a short string that is valid as a file name.
     ///
     /// # Errors
     /// When the target cannot be written.
-    fn add_marker(&self, target: &Target<'_>, marker: &str) -> Result<(), StorageError>;
+    fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError>;
 
     /// Checks that the markers still describe the rows.
     ///
     /// # Errors
     /// When another program has rolled back the rows but not the markers.
-    fn verify_markers(&self, _target: &Target<'_>) -> Result<(), StorageError> {
+    fn verify_markers(&self, _target: &StateTarget<'_>) -> Result<(), StorageError> {
         Ok(())
     }
 }

@@ -7,7 +7,7 @@
 mod scan;
 mod text;
 
-pub use scan::{Entries, Scanner};
+pub use scan::{EntryVisitor, JsonScanner};
 pub use text::JsonText;
 
 use crate::batches::batch_of;
@@ -230,7 +230,7 @@ pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuf
 
 /// For Arrow's writer of JSON: it then writes a `json` as the value that it is.
 pub fn encoders() -> Arc<dyn EncoderFactory> {
-    Arc::new(Encoders)
+    Arc::new(JsonEncoderFactory)
 }
 
 /// The options with which Runi writes JSON. Each object has all keys.
@@ -262,9 +262,9 @@ pub fn encode(column: &dyn Array) -> Result<StringViewArray, ArrowError> {
 }
 
 #[derive(Debug)]
-struct Encoders;
+struct JsonEncoderFactory;
 
-impl EncoderFactory for Encoders {
+impl EncoderFactory for JsonEncoderFactory {
     fn make_default_encoder<'a>(
         &self,
         _: &'a FieldRef,
@@ -276,13 +276,16 @@ impl EncoderFactory for Encoders {
         }
         let texts = texts(column)?;
         let nulls = texts.nulls().cloned();
-        Ok(Some(NullableEncoder::new(Box::new(Values(texts)), nulls)))
+        Ok(Some(NullableEncoder::new(
+            Box::new(RawJsonEncoder(texts)),
+            nulls,
+        )))
     }
 }
 
-struct Values(StringViewArray);
+struct RawJsonEncoder(StringViewArray);
 
-impl Encoder for Values {
+impl Encoder for RawJsonEncoder {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
         // SQL can build a struct of this shape from any text, which must not become a part of the record around it.
         let text = self.0.value(row);

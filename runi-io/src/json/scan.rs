@@ -1,33 +1,33 @@
-//! A strict JSON scanner (RFC 8259). It returns the position of each value as a [`Cell`] and allocates nothing.
+//! A strict JSON scanner (RFC 8259). It returns the position of each value as a [`CellSpan`] and allocates nothing.
 
-use crate::cell::{Cell, Kind};
+use crate::cell::{CellKind, CellSpan};
 
 /// The limit for nested values, because the scanner is recursive.
 const MAX_DEPTH: u32 = 128;
 
 /// Receives the entries of an object.
-pub trait Entries {
+pub trait EntryVisitor {
     /// The key that probably comes next, with its quotes. Comparing it is faster than searching for the end of an unknown key.
     fn next_key(&self) -> Option<&[u8]> {
         None
     }
 
-    /// The key is a [`Kind::Text`] or [`Kind::Escaped`] cell.
-    fn entry(&mut self, key: Cell, value: Cell);
+    /// The key is a [`CellKind::Text`] or [`CellKind::Escaped`] cell.
+    fn entry(&mut self, key: CellSpan, value: CellSpan);
 }
 
-impl Entries for () {
-    fn entry(&mut self, _: Cell, _: Cell) {}
+impl EntryVisitor for () {
+    fn entry(&mut self, _: CellSpan, _: CellSpan) {}
 }
 
-impl<F: FnMut(Cell, Cell)> Entries for F {
-    fn entry(&mut self, key: Cell, value: Cell) {
+impl<F: FnMut(CellSpan, CellSpan)> EntryVisitor for F {
+    fn entry(&mut self, key: CellSpan, value: CellSpan) {
         self(key, value);
     }
 }
 
 #[derive(Debug)]
-pub struct Scanner<'a> {
+pub struct JsonScanner<'a> {
     /// The data up to the end of the record.
     text: &'a [u8],
     at: usize,
@@ -36,9 +36,9 @@ pub struct Scanner<'a> {
     brackets: &'a [(u32, u32)],
 }
 
-type Scan<T> = Result<T, String>;
+type JsonScanResult<T> = Result<T, String>;
 
-impl<'a> Scanner<'a> {
+impl<'a> JsonScanner<'a> {
     /// Scans `data[start..end]`.
     pub fn new(data: &'a [u8], start: usize, end: usize) -> Self {
         Self {
@@ -87,7 +87,7 @@ impl<'a> Scanner<'a> {
     ///
     /// # Errors
     /// A phrase that continues "the record …".
-    pub fn record(&mut self, entries: &mut impl Entries) -> Scan<()> {
+    pub fn record(&mut self, entries: &mut impl EntryVisitor) -> JsonScanResult<()> {
         match self.space() {
             Some(b'{') => self.object(entries, 0)?,
             None => return Err("is blank".to_owned()),
@@ -111,7 +111,7 @@ impl<'a> Scanner<'a> {
     ///
     /// # Errors
     /// A phrase that continues "the text …".
-    pub fn whole(&mut self) -> Scan<Cell> {
+    pub fn whole(&mut self) -> JsonScanResult<CellSpan> {
         let value = self.value(0)?;
         if self.space().is_some() {
             Err(self.wrong("the end"))
@@ -121,7 +121,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Scans the object that starts at the current position.
-    pub fn object(&mut self, entries: &mut impl Entries, depth: u32) -> Scan<()> {
+    pub fn object(&mut self, entries: &mut impl EntryVisitor, depth: u32) -> JsonScanResult<()> {
         if depth >= MAX_DEPTH {
             return Err("nests deeper than 128 levels".to_owned());
         }
@@ -160,7 +160,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Scans the array that starts at the current position.
-    pub fn array(&mut self, mut each: impl FnMut(Cell), depth: u32) -> Scan<()> {
+    pub fn array(&mut self, mut each: impl FnMut(CellSpan), depth: u32) -> JsonScanResult<()> {
         if depth >= MAX_DEPTH {
             return Err("nests deeper than 128 levels".to_owned());
         }
@@ -182,13 +182,13 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn value(&mut self, depth: u32) -> Scan<Cell> {
+    fn value(&mut self, depth: u32) -> JsonScanResult<CellSpan> {
         match self.space() {
             Some(b'"') => self.string(),
             Some(b'-' | b'0'..=b'9') => self.number(),
-            Some(b't') => self.word(b"true", Kind::Literal),
-            Some(b'f') => self.word(b"false", Kind::Literal),
-            Some(b'n') => self.word(b"null", Kind::Null),
+            Some(b't') => self.word(b"true", CellKind::Literal),
+            Some(b'f') => self.word(b"false", CellKind::Literal),
+            Some(b'n') => self.word(b"null", CellKind::Null),
             Some(open @ (b'{' | b'[')) => {
                 let start = self.at;
                 let known = self
@@ -200,16 +200,16 @@ impl<'a> Scanner<'a> {
                 } else if open == b'{' {
                     self.object(&mut (), depth)?;
                 } else {
-                    self.array(ignore as fn(Cell), depth)?;
+                    self.array(ignore as fn(CellSpan), depth)?;
                 }
 
-                Ok(Cell::new(Kind::Nested, start, self.at))
+                Ok(CellSpan::new(CellKind::Nested, start, self.at))
             }
             _ => Err(self.wrong("a value")),
         }
     }
 
-    fn word(&mut self, word: &[u8], kind: Kind) -> Scan<Cell> {
+    fn word(&mut self, word: &[u8], kind: CellKind) -> JsonScanResult<CellSpan> {
         let start = self.at;
         for byte in word {
             if self.peek() != Some(*byte) {
@@ -217,14 +217,14 @@ impl<'a> Scanner<'a> {
             }
             self.at += 1;
         }
-        Ok(if kind == Kind::Null {
-            Cell::NULL
+        Ok(if kind == CellKind::Null {
+            CellSpan::NULL
         } else {
-            Cell::new(kind, start, self.at)
+            CellSpan::new(kind, start, self.at)
         })
     }
 
-    fn digits(&mut self) -> Scan<()> {
+    fn digits(&mut self) -> JsonScanResult<()> {
         let start = self.at;
         while let Some(b'0'..=b'9') = self.peek() {
             self.at += 1;
@@ -236,7 +236,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn number(&mut self) -> Scan<Cell> {
+    fn number(&mut self) -> JsonScanResult<CellSpan> {
         let start = self.at;
         if self.peek() == Some(b'-') {
             self.at += 1;
@@ -257,32 +257,32 @@ impl<'a> Scanner<'a> {
             }
             self.digits()?;
         }
-        Ok(Cell::new(Kind::Number, start, self.at))
+        Ok(CellSpan::new(CellKind::Number, start, self.at))
     }
 
     /// Scans a key without escapes if it is the next one.
-    fn key(&mut self, quoted: &[u8]) -> Option<Cell> {
+    fn key(&mut self, quoted: &[u8]) -> Option<CellSpan> {
         let start = self.at;
         self.text.get(start..)?.starts_with(quoted).then(|| {
             self.at += quoted.len();
-            Cell::new(Kind::Text, start + 1, self.at - 1)
+            CellSpan::new(CellKind::Text, start + 1, self.at - 1)
         })
     }
 
-    fn string(&mut self) -> Scan<Cell> {
+    fn string(&mut self) -> JsonScanResult<CellSpan> {
         let start = self.at + 1;
-        let mut kind = Kind::Text;
+        let mut kind = CellKind::Text;
         self.at = start;
         loop {
             self.at += plain_length(self.text.get(self.at..).unwrap_or_default());
             match self.peek() {
                 Some(b'"') => {
-                    let cell = Cell::new(kind, start, self.at);
+                    let cell = CellSpan::new(kind, start, self.at);
                     self.at += 1;
                     return Ok(cell);
                 }
                 Some(b'\\') => {
-                    kind = Kind::Escaped;
+                    kind = CellKind::Escaped;
                     self.escape()?;
                 }
                 Some(_) => return Err(self.wrong("an escape or a printable character")),
@@ -291,7 +291,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn escape(&mut self) -> Scan<()> {
+    fn escape(&mut self) -> JsonScanResult<()> {
         match self.text.get(self.at + 1) {
             Some(b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't') => {
                 self.at += 2;
@@ -322,7 +322,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-fn ignore(_: Cell) {}
+fn ignore(_: CellSpan) {}
 
 /// The number of bytes before the first quote, backslash or control character.
 ///
@@ -352,7 +352,9 @@ mod tests {
     use proptest::prelude::*;
 
     fn accepts(text: &str) -> bool {
-        Scanner::new(text.as_bytes(), 0, text.len()).whole().is_ok()
+        JsonScanner::new(text.as_bytes(), 0, text.len())
+            .whole()
+            .is_ok()
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! JSON values as slices of their text. They are never converted to floats or trees, so numbers keep all digits and keys keep their order.
 
-use super::scan::Scanner;
-use crate::cell::{Cell, Kind, MAX_BYTES};
+use super::scan::JsonScanner;
+use crate::cell::{CellKind, CellSpan, MAX_BYTES};
 use std::borrow::Cow;
 
 /// The text of one value, without spaces around it. If the text is invalid, the value has no parts.
@@ -18,17 +18,20 @@ impl<'a> JsonText<'a> {
             .map(|cell| Self(text).part(cell))
     }
 
-    fn scanner(self) -> Option<Scanner<'a>> {
-        (self.0.len() <= MAX_BYTES).then(|| Scanner::new(self.0.as_bytes(), 0, self.0.len()))
+    fn scanner(self) -> Option<JsonScanner<'a>> {
+        (self.0.len() <= MAX_BYTES).then(|| JsonScanner::new(self.0.as_bytes(), 0, self.0.len()))
     }
 
-    fn part(self, cell: Cell) -> Self {
-        let quotes = usize::from(matches!(cell.kind(), Kind::Text | Kind::Escaped));
+    fn part(self, cell: CellSpan) -> Self {
+        let quotes = usize::from(matches!(cell.kind(), CellKind::Text | CellKind::Escaped));
         let (start, length) = (cell.start() as usize, cell.bytes(self.0.as_bytes()).len());
         let text = self
             .0
             .get(start.saturating_sub(quotes)..start + length + quotes);
-        Self(text.filter(|_| cell.kind() != Kind::Null).unwrap_or("null"))
+        Self(
+            text.filter(|_| cell.kind() != CellKind::Null)
+                .unwrap_or("null"),
+        )
     }
 
     /// The text without spaces and line breaks between its tokens.
@@ -77,7 +80,7 @@ impl<'a> JsonText<'a> {
     /// The keys and values of an object. Other values have none.
     pub fn entries(self) -> Vec<(Cow<'a, str>, Self)> {
         let mut entries = Vec::new();
-        let mut add = |key: Cell, value: Cell| {
+        let mut add = |key: CellSpan, value: CellSpan| {
             entries.push((
                 self.part(key).string().unwrap_or_default(),
                 self.part(value),

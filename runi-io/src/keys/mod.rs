@@ -7,7 +7,7 @@
 
 mod spill;
 
-pub use spill::{Entries, PARTITIONS, Partitions};
+pub use spill::{KeyPartitions, PARTITIONS, PartitionEntries};
 
 use crate::error::StorageError;
 use arrow::array::{Array, ArrayRef, AsArray};
@@ -15,33 +15,33 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Float32Type, Float64Type, Int64Type, UInt64Type};
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
-use runi_model::contract::Duplicates as Policy;
+use runi_model::contract::DuplicatePolicy as Policy;
 use std::sync::Arc;
 
 /// Computes identities for columns of fixed types.
-pub struct Identities {
+pub struct KeyIdentities {
     types: Vec<DataType>,
-    method: Method,
+    method: IdentityMethod,
 }
 
-enum Method {
+enum IdentityMethod {
     /// The identity consists of the values, which have these widths in bytes.
     Exact(Vec<usize>),
     Hashed(RowConverter),
 }
 
-impl Identities {
+impl KeyIdentities {
     pub fn new(types: Vec<DataType>) -> Result<Self, StorageError> {
         // A converter accepts only one layout of text, so all text is cast to the same layout.
         let types: Vec<DataType> = types.into_iter().map(comparable_type).collect();
         let widths: Option<Vec<usize>> = types.iter().map(exact_width).collect();
         let method = match widths {
-            Some(widths) if widths.iter().sum::<usize>() <= 16 => Method::Exact(widths),
+            Some(widths) if widths.iter().sum::<usize>() <= 16 => IdentityMethod::Exact(widths),
             _ => {
                 let fields = types.iter().cloned().map(SortField::new).collect();
-                Method::Hashed(
+                IdentityMethod::Hashed(
                     RowConverter::new(fields)
-                        .map_err(StorageError::engine("cannot check a key"))?,
+                        .map_err(StorageError::context("cannot check a key"))?,
                 )
             }
         };
@@ -51,7 +51,7 @@ impl Identities {
     /// Returns one identity per row; `None` if a column is null or its value does not fit the type of the key.
     pub fn compute(&self, columns: &[ArrayRef]) -> Result<Vec<Option<u128>>, StorageError> {
         self.try_compute(columns)
-            .map_err(StorageError::engine("cannot check a key"))
+            .map_err(StorageError::context("cannot check a key"))
     }
 
     fn try_compute(&self, columns: &[ArrayRef]) -> Result<Vec<Option<u128>>, ArrowError> {
@@ -61,8 +61,8 @@ impl Identities {
             .map(|(column, ty)| comparable(column, ty))
             .collect::<Result<Vec<_>, _>>()?;
         let mut identities: Vec<Option<u128>> = match &self.method {
-            Method::Exact(widths) => pack(&columns, widths),
-            Method::Hashed(converter) => converter
+            IdentityMethod::Exact(widths) => pack(&columns, widths),
+            IdentityMethod::Hashed(converter) => converter
                 .convert_columns(&columns)?
                 .iter()
                 .map(|row| Some(hash(row.as_ref())))
@@ -196,7 +196,7 @@ fn hash(bytes: &[u8]) -> u128 {
 
 /// Numbers in the order of the values. A row with null is only kept if all others have null, too.
 pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError> {
-    let error = || StorageError::engine("cannot compare the rows of a key");
+    let error = || StorageError::context("cannot compare the rows of a key");
     let null = if policy == Policy::KeepLast {
         0
     } else {

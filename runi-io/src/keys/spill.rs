@@ -10,23 +10,23 @@ pub const PARTITIONS: usize = 256;
 const IDENTITY: usize = 2;
 
 /// Entries of a fixed number of words: the identity of a key in two halves, and what belongs to it.
-pub struct Partitions {
+pub struct KeyPartitions {
     width: usize,
     /// The entries in memory, by partition.
     entries: Vec<Vec<u64>>,
     /// A partition is written to disk when it has this number of words.
     partition_limit: usize,
     dir: PathBuf,
-    spill: Option<Spill>,
+    spill: Option<KeySpill>,
 }
 
-struct Spill {
+struct KeySpill {
     file: SealedFile,
     /// The blocks of each partition.
     blocks: Vec<Vec<usize>>,
 }
 
-impl Partitions {
+impl KeyPartitions {
     /// Each entry has the identity of a key and `further` words. `budget` is the memory limit in bytes. Temporary files are created in `dir`.
     pub fn new(further: usize, budget: usize, dir: &Path) -> Self {
         let width = IDENTITY + further;
@@ -78,7 +78,7 @@ impl Partitions {
     }
 
     /// Removes all entries of one partition, and returns each with its identity and its further words.
-    pub fn take(&mut self, partition: usize) -> Result<Entries, StorageError> {
+    pub fn take(&mut self, partition: usize) -> Result<PartitionEntries, StorageError> {
         let mut words = self
             .entries
             .get_mut(partition)
@@ -107,7 +107,7 @@ impl Partitions {
             }
         }
 
-        Ok(Entries {
+        Ok(PartitionEntries {
             width: self.width,
             words,
         })
@@ -127,7 +127,7 @@ impl Partitions {
             none => {
                 let file = SealedFile::create_in(&self.dir)
                     .map_err(StorageError::io("create", &self.dir))?;
-                none.insert(Spill {
+                none.insert(KeySpill {
                     file,
                     blocks: vec![Vec::new(); PARTITIONS],
                 })
@@ -146,7 +146,7 @@ impl Partitions {
     }
 }
 
-/// The entries of a batch, by partition. Several threads can collect them before they wait for the [`Partitions`].
+/// The entries of a batch, by partition. Several threads can collect them before they wait for the [`KeyPartitions`].
 pub struct BatchEntries {
     width: usize,
     entries: Vec<Vec<u64>>,
@@ -164,12 +164,12 @@ impl BatchEntries {
 }
 
 /// The entries of a partition.
-pub struct Entries {
+pub struct PartitionEntries {
     width: usize,
     words: Vec<u64>,
 }
 
-impl Entries {
+impl PartitionEntries {
     /// The identity and the further words of each entry.
     pub fn iter(&self) -> impl Iterator<Item = (u128, &[u64])> {
         self.words

@@ -12,7 +12,7 @@ where
     F: Future + Send,
     F::Output: Send,
 {
-    let runtime = super::runtime().map_err(StorageError::engine(context))?;
+    let runtime = super::runtime().map_err(StorageError::context(context))?;
     on_own_thread(context, || runtime.block_on(future))
 }
 
@@ -28,9 +28,9 @@ pub fn on_own_thread<T: Send>(
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
             .spawn_scoped(scope, work)
-            .map_err(StorageError::engine(context))?;
+            .map_err(StorageError::context(context))?;
         thread
             .join()
-            .map_err(|_| StorageError::engine(context)("the library panicked"))
+            .map_err(|_| StorageError::context(context)("the library panicked"))
     })
 }

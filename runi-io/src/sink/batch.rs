@@ -5,34 +5,34 @@ use runi_model::record::BatchRecord;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The ID for a table without a position.
-pub const NO_POSITION: i64 = 0;
+/// The ID for a table without a checkpoint.
+pub const NO_CHECKPOINT: i64 = 0;
 
 /// Tells a sink that adds rows whether it has added them already.
 ///
-/// Only the last batch of a series is compared. So inputs A, then B, then A again are three batches.
+/// Only the last batch of a writer is compared. So inputs A, then B, then A again are three batches.
 #[derive(Debug, Clone, Default)]
-pub struct Batch {
+pub struct BatchIdentity {
     /// The project, the environment, the scenario and its interval.
-    pub series: String,
-    /// Whether the series has only one batch, because it is that of an interval. Other inputs then replace its rows.
+    pub writer_id: String,
+    /// Whether the writer has only one batch, because it is that of an interval. Other inputs then replace its rows.
     pub is_only: bool,
     /// Whether the rows of an interval are replaced even if nothing has changed. For a run that reads itself, whether it is written.
-    pub is_anew: bool,
+    pub is_forced: bool,
     /// Whether the run reads what a sink held before. Then its rows complement those of the last run, and do not replace them.
     pub reads_itself: bool,
     /// `None` if this is unknown, or if the run has failed and only publishes its quarantine. Such rows are always added.
     pub identity: Option<BatchRecord>,
     /// `None` unless the run has succeeded, and a source has `since=`.
-    pub position: Option<PositionChange>,
+    pub checkpoint: Option<CheckpointChange>,
     /// For each sink that finds earlier rows by a hash or a token, a positive number that tells its mask key from others.
     pub mask_keys: BTreeMap<String, i64>,
 }
 
-/// How a batch moves the position of its scenario, which tells what has been read.
+/// How a batch moves the checkpoint of its scenario, which tells what has been read.
 #[derive(Debug, Clone)]
-pub struct PositionChange {
-    /// The ID of the position at which the run has started.
+pub struct CheckpointChange {
+    /// The ID of the checkpoint at which the run has started.
     pub start: i64,
     /// The IDs that the tables had then, by the names of their sinks.
     pub found: BTreeMap<String, i64>,
@@ -43,13 +43,13 @@ pub struct PositionChange {
     /// Whether the next batch may follow within a second.
     pub is_stream: bool,
     /// `None` if the run has read the same as the one before.
-    pub next: Option<NewPosition>,
+    pub next: Option<NewCheckpoint>,
 }
 
-/// A position that a table stores in the same commit as the rows. [`Connector::position`](crate::connector::Connector::position) returns its
+/// A checkpoint that a table stores in the same commit as the rows. [`Connector::checkpoint`](crate::connector::Connector::checkpoint) returns its
 /// bytes later.
 #[derive(Debug, Clone)]
-pub struct NewPosition {
+pub struct NewCheckpoint {
     /// A positive number.
     pub id: i64,
     pub bytes: Arc<[u8]>,
@@ -66,8 +66,8 @@ pub struct LastBatch {
 #[derive(Debug, Clone, Copy)]
 pub struct TableState {
     pub last: Option<LastBatch>,
-    /// The ID of its position.
-    pub position: i64,
+    /// The ID of its checkpoint.
+    pub checkpoint: i64,
     pub has_rows: bool,
     /// Whether the sink has a column that the table does not have yet.
     pub lacks_columns: bool,
@@ -75,7 +75,7 @@ pub struct TableState {
 
 /// What a sink does with its rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Decision {
+pub enum BatchDecision {
     Write,
     /// Replaces the rows of the last batch, although the sink adds rows.
     ReplaceLast,
@@ -83,7 +83,7 @@ pub enum Decision {
     Skip,
 }
 
-impl Batch {
+impl BatchIdentity {
     /// Names the rows with this `digest` for a receiver that may get them twice. With `again`, they are meant to be new ones.
     pub fn delivery(&self, sink: &str, again: bool, run_id: &str, digest: &str) -> String {
         // A run that is tried again has another ID, so the ID only counts if nothing tells that the batch is the same.
@@ -92,17 +92,21 @@ impl Batch {
             .as_ref()
             .filter(|_| !again)
             .map_or(run_id, |identity| &identity.inputs);
-        blake3::hash([&self.series, sink, origin, digest].join("\0").as_bytes())
-            .to_hex()
-            .chars()
-            .take(32)
-            .collect()
+        blake3::hash(
+            [&self.writer_id, sink, origin, digest]
+                .join("\0")
+                .as_bytes(),
+        )
+        .to_hex()
+        .chars()
+        .take(32)
+        .collect()
     }
 
-    /// The position that each table has to store.
+    /// The checkpoint that each table has to store.
     #[must_use]
-    pub fn new_position(&self) -> Option<&NewPosition> {
-        self.position.as_ref()?.next.as_ref()
+    pub fn new_checkpoint(&self) -> Option<&NewCheckpoint> {
+        self.checkpoint.as_ref()?.next.as_ref()
     }
 
     /// Compares the mask key of a sink with that of the rows in its table.
@@ -120,7 +124,7 @@ impl Batch {
     }
 
     /// Compares the batch with the last one that a table seems to have got under another name, which had these `inputs`. This is not certain
-    /// enough to replace rows, or to leave them out. `position` is the ID that the table has.
+    /// enough to replace rows, or to leave them out. `checkpoint` is the ID that the table has.
     ///
     /// # Errors
     /// A sentence for the user, if rows could be doubled.
@@ -128,14 +132,14 @@ impl Batch {
         &self,
         sink: &str,
         inputs: Option<String>,
-        position: Option<i64>,
+        checkpoint: Option<i64>,
     ) -> Result<(), String> {
         let is_same = self
             .identity
             .as_ref()
             .is_some_and(|own| self.is_only || Some(&own.inputs) == inputs.as_ref());
-        let is_repeated = if self.position.is_some() {
-            position.is_none()
+        let is_repeated = if self.checkpoint.is_some() {
+            checkpoint.is_none()
         } else {
             is_same
         };
@@ -162,53 +166,53 @@ impl Batch {
         mode: &WriteMode,
         again: bool,
         table: TableState,
-    ) -> Result<Decision, &'static str> {
+    ) -> Result<BatchDecision, &'static str> {
         let TableState {
             last,
-            position,
+            checkpoint,
             has_rows,
             lacks_columns,
         } = table;
         let is_append = *mode == WriteMode::Append;
 
-        if let Some(PositionChange {
+        if let Some(CheckpointChange {
             refilled,
             is_idle,
             found,
             ..
-        }) = &self.position
+        }) = &self.checkpoint
         {
             if *is_idle && mode.keeps_rows() && mode.delete().is_none() {
                 // Readers expect a new field of the contract, also on a day without rows. Another run may have added it just now.
-                return Ok(if lacks_columns && found.get(sink) == Some(&position) {
-                    Decision::Write
+                return Ok(if lacks_columns && found.get(sink) == Some(&checkpoint) {
+                    BatchDecision::Write
                 } else {
-                    Decision::Skip
+                    BatchDecision::Skip
                 });
             }
-            if is_append && has_rows && position != NO_POSITION && refilled.contains(sink) {
+            if is_append && has_rows && checkpoint != NO_CHECKPOINT && refilled.contains(sink) {
                 return Err(
                     "`--rerun` reads everything, so the table would get its rows a second time; run without `--rerun`, or remove the rows first",
                 );
             }
         }
 
-        if let Some(PositionChange { start, found, .. }) = &self.position
+        if let Some(CheckpointChange { start, found, .. }) = &self.checkpoint
             && let Some(found) = found.get(sink)
         {
-            if *found != position {
+            if *found != checkpoint {
                 return Err(
                     "another run has written to the table since this one started; run again to go on from there",
                 );
             }
-            if position != NO_POSITION && position != *start {
+            if checkpoint != NO_CHECKPOINT && checkpoint != *start {
                 return Ok(if is_append && last.is_some() {
-                    Decision::ReplaceLast
+                    BatchDecision::ReplaceLast
                 } else {
-                    Decision::Write
+                    BatchDecision::Write
                 });
             }
-            if *start == NO_POSITION
+            if *start == NO_CHECKPOINT
                 && is_append
                 && !again
                 && last.is_some_and(|last| !last.has_same_inputs)
@@ -221,13 +225,13 @@ impl Batch {
             }
         }
 
-        let is_needed = self.is_anew || self.new_position().is_some();
+        let is_needed = self.is_forced || self.new_checkpoint().is_some();
         let is_same = |last: LastBatch| {
             self.identity.is_some() && last.has_same_inputs && last.has_same_scenario && !is_needed
         };
         // Its rows are computed from those of the last run, so they would count the same inputs twice.
         if self.reads_itself && !again && last.is_some_and(is_same) {
-            return Ok(Decision::Skip);
+            return Ok(BatchDecision::Skip);
         }
 
         let is_compared = self.identity.is_some()
@@ -236,9 +240,9 @@ impl Batch {
             && (!again || self.is_only);
         Ok(
             match last.filter(|last| is_compared && (last.has_same_inputs || self.is_only)) {
-                Some(last) if is_same(last) => Decision::Skip,
-                Some(_) if is_append => Decision::ReplaceLast,
-                _ => Decision::Write,
+                Some(last) if is_same(last) => BatchDecision::Skip,
+                Some(_) if is_append => BatchDecision::ReplaceLast,
+                _ => BatchDecision::Write,
             },
         )
     }

@@ -1,9 +1,10 @@
 //! Erases the `Prepared` type of a sink, so that one journal can hold the outputs of all connectors.
 
 use super::SinkSpec;
-use super::batch::Batch;
+use super::batch::BatchIdentity;
 use super::transactional::{
-    Ending, LocalEffect, Published, Sink, Staged, StagedOutput, TransactionalSink,
+    BoxedStagedOutput, CommitOutcome, CommittedOutput, LocalEffect, SinkWriter, StagedOutput,
+    TransactionalSink,
 };
 use crate::error::StorageError;
 use arrow::array::RecordBatch;
@@ -27,7 +28,7 @@ pub struct PreparedCommit {
 impl PreparedCommit {
     fn encode(connector: &str, prepared: &impl Serialize) -> Result<Self, StorageError> {
         let plan = serde_json::to_value(prepared)
-            .map_err(StorageError::engine("cannot serialize a prepared commit"))?;
+            .map_err(StorageError::context("cannot serialize a prepared commit"))?;
         Ok(Self {
             connector: connector.to_owned(),
             plan,
@@ -35,13 +36,16 @@ impl PreparedCommit {
     }
 
     fn decode<P: DeserializeOwned>(&self) -> Result<P, StorageError> {
-        P::deserialize(&self.plan).map_err(StorageError::engine("cannot read a prepared commit"))
+        P::deserialize(&self.plan).map_err(StorageError::context("cannot read a prepared commit"))
     }
 }
 
 /// Erases the type of an output that was staged without [`TransactionalSink::begin`], such as a
 /// compaction. `P` must be the `Prepared` type of the connector with this name.
-pub fn journaled<P: Serialize + 'static>(connector: &'static str, inner: Staged<P>) -> Staged {
+pub fn journaled<P: Serialize + 'static>(
+    connector: &'static str,
+    inner: BoxedStagedOutput<P>,
+) -> BoxedStagedOutput {
     Box::new(Journaled { connector, inner })
 }
 
@@ -55,14 +59,14 @@ pub(crate) struct Journaled<T> {
 impl<S: TransactionalSink> TransactionalSink for Journaled<Arc<S>> {
     type Prepared = PreparedCommit;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
         Ok(Box::new(Journaled {
             connector: self.connector,
             inner: self.inner.begin(spec)?,
         }))
     }
 
-    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
         match prepared.iter().map(PreparedCommit::decode).collect() {
             Ok(decoded) => self.inner.commit(decoded),
             // The outputs may share a transaction, so none is committed without the others.
@@ -87,22 +91,22 @@ impl<S: TransactionalSink> TransactionalSink for Journaled<Arc<S>> {
     }
 }
 
-impl<P: Serialize + 'static> Sink for Journaled<Box<dyn Sink<P>>> {
+impl<P: Serialize + 'static> SinkWriter for Journaled<Box<dyn SinkWriter<P>>> {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         self.inner.write(batch)
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged, StorageError> {
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
         Ok(journaled(self.connector, self.inner.finish()?))
     }
 }
 
-impl<P: Serialize> StagedOutput for Journaled<Staged<P>> {
-    fn published(&self) -> Published {
+impl<P: Serialize> StagedOutput for Journaled<BoxedStagedOutput<P>> {
+    fn published(&self) -> CommittedOutput {
         self.inner.published()
     }
 
-    fn prepare(&mut self, batch: &Batch) -> Result<PreparedCommit, StorageError> {
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<PreparedCommit, StorageError> {
         PreparedCommit::encode(self.connector, &self.inner.prepare(batch)?)
     }
 

@@ -7,18 +7,22 @@ pub(crate) mod journaled;
 mod query;
 mod transactional;
 
-pub use batch::{Batch, Decision, LastBatch, NO_POSITION, NewPosition, PositionChange, TableState};
+pub use batch::{
+    BatchDecision, BatchIdentity, CheckpointChange, LastBatch, NO_CHECKPOINT, NewCheckpoint,
+    TableState,
+};
 pub use journaled::{DynSink, PreparedCommit, journaled};
 pub use query::{QueryPartition, QueryTable, SinkQuery, SinkQueryEngine};
 pub use transactional::{
-    Ending, LocalEffect, Published, Sink, Staged, StagedOutput, TransactionalSink,
+    BoxedStagedOutput, CommitOutcome, CommittedOutput, LocalEffect, SinkWriter, StagedOutput,
+    TransactionalSink,
 };
 
-use crate::commit::Claims;
+use crate::commit::OutputLocks;
 use crate::error::StorageError;
 use crate::secret::FileKey;
 use arrow::datatypes::SchemaRef;
-use runi_model::ir::{Location, SinkNode, WriteMode};
+use runi_model::ir::{DataLocation, SinkNode, WriteMode};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -30,7 +34,7 @@ pub const CONTRACT: &str = "runi:contract";
 pub struct SinkSpec<'a> {
     /// The name of the sink, for messages.
     pub name: &'a str,
-    pub location: &'a Location,
+    pub location: &'a DataLocation,
     /// What happens to the existing rows. Only tables can keep some of them. If the mode has a condition to delete rows, the batches have
     /// one more column at the end, which is true for these rows.
     pub mode: &'a WriteMode,
@@ -59,7 +63,7 @@ pub struct SinkSpec<'a> {
     /// Set by a signal. A sink that works for a long time stops then with [`StorageError::Interrupted`].
     pub interrupt: Arc<AtomicBool>,
     /// The outputs that this run may write at the same time as others.
-    pub claims: Claims,
+    pub output_locks: OutputLocks,
     /// Required for `mode=history` in storage that cannot run SQL.
     pub query_engine: Option<Arc<dyn SinkQueryEngine>>,
 }
@@ -147,7 +151,7 @@ impl<'a> SinkSpec<'a> {
                 .collect(),
             key: None,
             interrupt: Arc::clone(interrupt),
-            claims: Claims::default(),
+            output_locks: OutputLocks::default(),
             query_engine: None,
         }
     }

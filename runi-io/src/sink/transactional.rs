@@ -1,7 +1,7 @@
 //! The connector side of the two-phase commit.
 
 use super::SinkSpec;
-use super::batch::Batch;
+use super::batch::BatchIdentity;
 use super::journaled::PreparedCommit;
 use crate::error::StorageError;
 use arrow::array::RecordBatch;
@@ -29,13 +29,16 @@ pub trait TransactionalSink: Debug + Send + Sync {
     ///
     /// # Errors
     /// When the location cannot be written, or another run is writing to it.
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<Self::Prepared>>, StorageError>;
+    fn begin(
+        &self,
+        spec: &SinkSpec<'_>,
+    ) -> Result<Box<dyn SinkWriter<Self::Prepared>>, StorageError>;
 
     /// Phase two: makes the outputs of one run visible, and returns one result per output, in order.
     ///
     /// This must be idempotent, because recovery repeats it after an error or a crash. It must not
-    /// overwrite what another writer has committed since phase one; return [`Ending::refused`] then.
-    fn commit(&self, prepared: Vec<Self::Prepared>) -> Vec<Result<Ending, StorageError>>;
+    /// overwrite what another writer has committed since phase one; return [`CommitOutcome::refused`] then.
+    fn commit(&self, prepared: Vec<Self::Prepared>) -> Vec<Result<CommitOutcome, StorageError>>;
 
     /// Updates absolute paths after the workspace was moved between the two phases.
     ///
@@ -58,7 +61,7 @@ pub trait TransactionalSink: Debug + Send + Sync {
 }
 
 /// An open transaction that accepts rows. Dropping it discards them.
-pub trait Sink<P = PreparedCommit>: Debug + Send {
+pub trait SinkWriter<P = PreparedCommit>: Debug + Send {
     /// Adds rows. After an error, the writer must not be used again.
     ///
     /// # Errors
@@ -68,24 +71,24 @@ pub trait Sink<P = PreparedCommit>: Debug + Send {
     /// Flushes the rows to durable storage, where no reader sees them yet.
     ///
     /// # Errors
-    /// As [`Sink::write`].
-    fn finish(self: Box<Self>) -> Result<Staged<P>, StorageError>;
+    /// As [`SinkWriter::write`].
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput<P>, StorageError>;
 }
 
 /// A boxed [`StagedOutput`].
-pub type Staged<P = PreparedCommit> = Box<dyn StagedOutput<P>>;
+pub type BoxedStagedOutput<P = PreparedCommit> = Box<dyn StagedOutput<P>>;
 
 /// A complete but uncommitted output. Dropping it discards it, unless it is kept for a journal.
 pub trait StagedOutput<P = PreparedCommit>: Debug + Send {
     /// Describes the output for the run log.
-    fn published(&self) -> Published;
+    fn published(&self) -> CommittedOutput;
 
     /// Phase one: checks everything that could make the commit fail, such as permissions and
     /// constraints.
     ///
     /// # Errors
     /// When the output cannot be committed. The run then commits none of its outputs.
-    fn prepare(&mut self, batch: &Batch) -> Result<P, StorageError>;
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<P, StorageError>;
 
     /// Sets whether a journal refers to the output. If so, the staged rows must outlive this value,
     /// because another process may commit them.
@@ -105,7 +108,7 @@ pub struct LocalEffect {
 
 /// A completed output.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Published {
+pub struct CommittedOutput {
     /// The file, or the directory of the table, without symbolic links. For other connectors, the address.
     pub path: PathBuf,
     /// The number of bytes that this run has written.
@@ -118,12 +121,12 @@ pub struct Published {
 
 /// How the publish of an output ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ending {
+pub enum CommitOutcome {
     Published,
     NotWritten(NotWritten),
 }
 
-impl Ending {
+impl CommitOutcome {
     /// `message` is a phrase that continues the sentence after the path, such as "was changed …".
     pub fn refused(message: impl Into<String>) -> Self {
         Self::NotWritten(NotWritten::Refused {

@@ -8,14 +8,14 @@ use std::sync::atomic::AtomicBool;
 
 /// Change data capture (CDC) for the tables of a connector.
 pub trait ChangeSource: Debug + Send + Sync {
-    /// Connects to the change feed of a table. `series` identifies the stream that consumes it.
+    /// Connects to the change feed of a table. `writer_id` identifies the stream that consumes it.
     ///
     /// # Errors
     /// When the server is unreachable, or is not configured for CDC.
     fn open_feed(
         &self,
         spec: &SourceSpec<'_>,
-        series: &str,
+        writer_id: &str,
     ) -> Result<Box<dyn ChangeFeed>, StorageError>;
 }
 
@@ -31,7 +31,8 @@ pub trait ChangeFeed: Send {
     ///
     /// # Errors
     /// When the server cannot be reached.
-    fn has_other_outputs(&self, known: Option<&Cursor>) -> Result<Option<String>, StorageError>;
+    fn has_other_outputs(&self, known: Option<&FeedCursor>)
+    -> Result<Option<String>, StorageError>;
 
     /// All rows of the table as they are now, and the place from which their changes follow.
     ///
@@ -41,7 +42,7 @@ pub trait ChangeFeed: Send {
         &self,
         spec: &SourceSpec<'_>,
         interrupt: &AtomicBool,
-    ) -> Result<Changes, StorageError>;
+    ) -> Result<ChangeBatch, StorageError>;
 
     /// What some whole transactions after `from` have changed together. All outputs must have committed `from`.
     ///
@@ -50,20 +51,20 @@ pub trait ChangeFeed: Send {
     fn changes(
         &self,
         spec: &SourceSpec<'_>,
-        from: &Cursor,
-        bounds: Bounds,
-    ) -> Result<Next, StorageError>;
+        from: &FeedCursor,
+        bounds: FeedLimits,
+    ) -> Result<FeedUpdate, StorageError>;
 
     /// Lets the server forget what comes before `cursor`. All outputs must have committed it.
     ///
     /// # Errors
     /// When the server cannot be reached, or another session reads the same changes.
-    fn confirm(&self, cursor: &Cursor) -> Result<(), StorageError>;
+    fn confirm(&self, cursor: &FeedCursor) -> Result<(), StorageError>;
 }
 
 /// How much one batch reads.
 #[derive(Debug, Clone, Copy)]
-pub struct Bounds {
+pub struct FeedLimits {
     /// The offset at which it ends at the latest.
     pub end: u64,
     /// It ends with the transaction in which it reaches this number of changes.
@@ -74,18 +75,18 @@ pub struct Bounds {
 
 /// The place up to which a stream has the changes of a table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cursor {
+pub struct FeedCursor {
     /// The stream has all transactions that have committed before this offset.
     pub offset: u64,
     /// The digest of everything that can change the rows without a trace in the log, such as the types of the columns.
     pub table: String,
     /// The later transactions that it has too, because they are in its snapshot.
-    pub included: Option<Included>,
+    pub included: Option<SnapshotTransactions>,
 }
 
 /// The transactions that a snapshot contains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Included {
+pub struct SnapshotTransactions {
     /// All of them have committed before this offset.
     pub end: u64,
     /// All of them have an ID before this one.
@@ -95,8 +96,8 @@ pub struct Included {
 }
 
 #[derive(Debug)]
-pub enum Next {
-    Changes(Box<Changes>),
+pub enum FeedUpdate {
+    Changes(Box<ChangeBatch>),
     /// Only a new snapshot gives the right rows. The text is a main clause that tells why.
     Reload(String),
     /// The server does not have the changes any more. The text is a main clause.
@@ -104,12 +105,12 @@ pub enum Next {
 }
 
 #[derive(Debug)]
-pub struct Changes {
+pub struct ChangeBatch {
     /// First the rows that are gone, with the field `_deleted`, and then the new ones. An update is one of each.
     pub rows: OpenSource,
     pub count: u64,
     /// The place after them.
-    pub cursor: Cursor,
+    pub cursor: FeedCursor,
     /// The bytes of the log that the server keeps for this stream.
     pub retained: u64,
     /// One for each stream for which it keeps so much that somebody should know. Each begins with its code.

@@ -8,7 +8,7 @@ use arrow::error::ArrowError;
 
 /// The comparison of a column with a constant.
 #[derive(Debug, Clone)]
-pub struct Comparison {
+pub struct ColumnComparison {
     pub column: String,
     pub operator: Comparator,
     /// An array with one value, which is not null.
@@ -49,7 +49,7 @@ impl Comparator {
     }
 }
 
-impl Comparison {
+impl ColumnComparison {
     /// Whether rows with this text in the column may be needed. Null never is.
     pub(crate) fn accepts(&self, text: Option<&str>) -> bool {
         let Some(text) = text else { return false };

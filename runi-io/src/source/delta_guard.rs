@@ -3,7 +3,7 @@
 
 use super::SourceSpec;
 use crate::error::StorageError;
-use runi_model::ir::Format;
+use runi_model::ir::StorageFormat;
 use std::collections::HashSet;
 use std::path::Path;
 
@@ -18,7 +18,7 @@ pub fn reject_delta_files<'a>(
     files: impl Iterator<Item = &'a Path>,
     has_log: impl Fn(&Path) -> Result<bool, StorageError>,
 ) -> Result<(), StorageError> {
-    if !matches!(spec.location.format, Format::Parquet { .. }) {
+    if !matches!(spec.location.format, StorageFormat::Parquet { .. }) {
         return Ok(());
     }
 

@@ -1,7 +1,7 @@
 //! Drift: the differences between the columns of a source and its contract.
 
 use super::SourceSpec;
-use super::names::Names;
+use super::names::NameIndex;
 use crate::error::StorageError;
 use crate::redaction::HIDDEN;
 use chrono::Datelike;
@@ -24,7 +24,7 @@ pub const WARN_ABOUT_DRIFT: DriftPolicy = DriftPolicy {
 pub const MAX_NAMED: usize = 100;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Drift {
+pub enum SchemaDrift {
     /// The source does not have the field. It is null in every row.
     Missing {
         field: String,
@@ -56,10 +56,13 @@ pub enum Drift {
     /// The file is empty but should start with a header. It may belong to a day without rows, or it may be truncated.
     NoHeader,
     /// Drift of one file of a source with several files.
-    InFile { file: String, drift: Box<Drift> },
+    InFile {
+        file: String,
+        drift: Box<SchemaDrift>,
+    },
 }
 
-impl fmt::Display for Drift {
+impl fmt::Display for SchemaDrift {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Missing {
@@ -106,7 +109,7 @@ pub fn shortened(names: &[String]) -> String {
     }
 }
 
-impl Drift {
+impl SchemaDrift {
     #[must_use]
     pub fn is_allowed(&self, contract: &Contract) -> bool {
         let policy = match self {
@@ -156,7 +159,10 @@ impl Drift {
 
 /// # Errors
 /// [`StorageError::Drift`] with all of the drift, if the contract does not allow one part of it.
-pub fn check(spec: &SourceSpec<'_>, drift: Vec<Drift>) -> Result<Vec<Drift>, StorageError> {
+pub fn check(
+    spec: &SourceSpec<'_>,
+    drift: Vec<SchemaDrift>,
+) -> Result<Vec<SchemaDrift>, StorageError> {
     let Some(contract) = spec.contract else {
         return Ok(Vec::new());
     };
@@ -176,10 +182,10 @@ pub fn check(spec: &SourceSpec<'_>, drift: Vec<Drift>) -> Result<Vec<Drift>, Sto
 }
 
 /// The drift that counts for the results of a plugin. As in JSON, columns have no order, their names and types may quote values, and a page need not have all.
-pub fn of_plugin(spec: &SourceSpec<'_>, found: Vec<Drift>, pages: usize) -> Vec<Drift> {
+pub fn of_plugin(spec: &SourceSpec<'_>, found: Vec<SchemaDrift>, pages: usize) -> Vec<SchemaDrift> {
     let is_sensitive = spec.has_sensitive_fields();
-    let counts = |drift: &Drift| {
-        !matches!(drift, Drift::Missing { .. })
+    let counts = |drift: &SchemaDrift| {
+        !matches!(drift, SchemaDrift::Missing { .. })
             || found.iter().filter(|other| *other == drift).count() == pages
     };
 
@@ -189,18 +195,18 @@ pub fn of_plugin(spec: &SourceSpec<'_>, found: Vec<Drift>, pages: usize) -> Vec<
         .filter(|drift| seen.insert(drift.to_string()) && counts(drift))
     {
         kept.push(
-            match if let Drift::InFile { drift, .. } = drift {
+            match if let SchemaDrift::InFile { drift, .. } = drift {
                 drift
             } else {
                 drift
             } {
-                Drift::Reordered { .. } => continue,
-                Drift::Extra { .. } if is_sensitive => Drift::Extra {
+                SchemaDrift::Reordered { .. } => continue,
+                SchemaDrift::Extra { .. } if is_sensitive => SchemaDrift::Extra {
                     column: HIDDEN.to_owned(),
                 },
-                Drift::Retyped {
+                SchemaDrift::Retyped {
                     field, declared, ..
-                } if is_sensitive => Drift::Retyped {
+                } if is_sensitive => SchemaDrift::Retyped {
                     field: field.clone(),
                     declared: declared.clone(),
                     actual: HIDDEN.to_owned(),
@@ -214,12 +220,14 @@ pub fn of_plugin(spec: &SourceSpec<'_>, found: Vec<Drift>, pages: usize) -> Vec<
 }
 
 /// The drift of columns that are not in the contract.
-pub fn extra(mut columns: Vec<String>) -> impl Iterator<Item = Drift> {
+pub fn extra(mut columns: Vec<String>) -> impl Iterator<Item = SchemaDrift> {
     columns.retain(|column| !METADATA.contains(&column.as_str()));
     let more = columns.len().saturating_sub(MAX_NAMED);
     columns.truncate(MAX_NAMED);
-    let named = columns.into_iter().map(|column| Drift::Extra { column });
-    named.chain((more > 0).then_some(Drift::MoreExtra { columns: more }))
+    let named = columns
+        .into_iter()
+        .map(|column| SchemaDrift::Extra { column });
+    named.chain((more > 0).then_some(SchemaDrift::MoreExtra { columns: more }))
 }
 
 /// Maps the columns of a source to the fields of its contract.
@@ -227,7 +235,7 @@ pub fn extra(mut columns: Vec<String>) -> impl Iterator<Item = Drift> {
 pub struct ColumnMatch {
     /// The index of the field for each column of the source.
     pub fields: Vec<Option<usize>>,
-    pub drift: Vec<Drift>,
+    pub drift: Vec<SchemaDrift>,
     /// Whether the names of unknown columns may be values, because the file has no header.
     pub names_are_data: bool,
 }
@@ -236,7 +244,7 @@ impl ColumnMatch {
     /// Matches columns by name. Uses an old name if `@renamed_from` still allows it and the new name is missing.
     pub fn by_name(contract: &Contract, columns: &[String]) -> Self {
         let mut matched = Self::default();
-        let fields: Names = contract
+        let fields: NameIndex = contract
             .fields
             .iter()
             .map(|field| field.name.as_str())
@@ -264,7 +272,7 @@ impl ColumnMatch {
             match field {
                 None => extra.push(column.clone()),
                 Some(field) if same.is_none() => {
-                    matched.drift.push(Drift::Renamed {
+                    matched.drift.push(SchemaDrift::Renamed {
                         from: column.clone(),
                         to: field_name(contract, field),
                     });
@@ -292,7 +300,7 @@ impl ColumnMatch {
                 .for_each(|column| HIDDEN.clone_into(column));
         }
 
-        let missing = missing.into_iter().map(|field| Drift::Missing {
+        let missing = missing.into_iter().map(|field| SchemaDrift::Missing {
             field: field.name.clone(),
             required: field.is_required(),
         });
@@ -306,7 +314,7 @@ impl ColumnMatch {
             let name = |index: &usize| field_name(contract, *index);
             let mut expected = actual.clone();
             expected.sort_unstable();
-            let drift = Drift::Reordered {
+            let drift = SchemaDrift::Reordered {
                 expected: expected.iter().map(name).collect(),
                 actual: actual.iter().map(name).collect(),
             };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use parquet::errors::ParquetError;
 use parquet::file::reader::{ChunkReader, Length};
-use runi_model::ir::{Compression, Notation, Shape};
+use runi_model::ir::{Compression, FileOptions, ValueNotation};
 use std::fmt::{self, Debug};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::ops::Range;
@@ -62,15 +62,15 @@ impl ReadAt for Bytes {
 }
 
 /// Bytes that are open already, and that nobody changes.
-struct Fixed(Arc<dyn ReadAt>);
+struct FixedBlob(Arc<dyn ReadAt>);
 
-impl Debug for Fixed {
+impl Debug for FixedBlob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Fixed").finish_non_exhaustive()
     }
 }
 
-impl Blob for Fixed {
+impl Blob for FixedBlob {
     fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
         Ok(Arc::clone(&self.0))
     }
@@ -90,7 +90,7 @@ pub struct DataFile {
     /// Never `Auto`.
     pub compression: Compression,
     /// `None` for plain files.
-    pub reading: Option<Arc<Reading>>,
+    pub reading: Option<Arc<FileReadOptions>>,
     blob: Arc<dyn Blob>,
 }
 
@@ -121,7 +121,7 @@ impl DataFile {
             name,
             bytes,
             Compression::None,
-            Arc::new(Fixed(Arc::new(content))),
+            Arc::new(FixedBlob(Arc::new(content))),
         )
     }
 
@@ -179,8 +179,8 @@ pub struct OpenFile {
 }
 
 impl OpenFile {
-    pub fn reader(&self) -> Reader {
-        Reader {
+    pub fn reader(&self) -> BlobReader {
+        BlobReader {
             file: self.clone(),
             position: 0,
         }
@@ -188,12 +188,12 @@ impl OpenFile {
 }
 
 /// Reads an open file from a position. Several readers of the same file are independent.
-pub struct Reader {
+pub struct BlobReader {
     file: OpenFile,
     position: u64,
 }
 
-impl Read for Reader {
+impl Read for BlobReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.file.bytes.read_at(buffer, self.position)?;
         self.position += read as u64;
@@ -201,7 +201,7 @@ impl Read for Reader {
     }
 }
 
-impl Seek for Reader {
+impl Seek for BlobReader {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         let position = match to {
             SeekFrom::Start(offset) => Some(offset),
@@ -225,10 +225,10 @@ impl Length for OpenFile {
 }
 
 impl ChunkReader for OpenFile {
-    type T = BufReader<Reader>;
+    type T = BufReader<BlobReader>;
 
     fn get_read(&self, start: u64) -> Result<Self::T, ParquetError> {
-        Ok(BufReader::new(Reader {
+        Ok(BufReader::new(BlobReader {
             file: self.clone(),
             position: start,
         }))
@@ -236,7 +236,7 @@ impl ChunkReader for OpenFile {
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
         let mut buffer = Vec::with_capacity(length);
-        let read = Reader {
+        let read = BlobReader {
             file: self.clone(),
             position: start,
         }
@@ -253,8 +253,8 @@ impl ChunkReader for OpenFile {
 
 /// How one file is read.
 #[derive(Debug, Clone, Default)]
-pub struct Reading {
-    pub shape: Shape,
+pub struct FileReadOptions {
+    pub shape: FileOptions,
     /// Set for binary files that are decoded as lines of text.
     pub converter: Option<Arc<dyn LineConverter>>,
 }
@@ -262,27 +262,27 @@ pub struct Reading {
 impl DataFile {
     pub fn with_shape(self, spec: &SourceSpec<'_>) -> Self {
         self.with_reading(|reading| {
-            reading.shape = Shape {
+            reading.shape = FileOptions {
                 notation: spec.location.notation(),
                 ..(*spec.location.shape).clone()
             }
         })
     }
 
-    pub fn with_reading(mut self, change: impl FnOnce(&mut Reading)) -> Self {
+    pub fn with_reading(mut self, change: impl FnOnce(&mut FileReadOptions)) -> Self {
         change(Arc::make_mut(self.reading.get_or_insert_default()));
         self
     }
 
-    pub fn shape(&self) -> Option<&Shape> {
+    pub fn shape(&self) -> Option<&FileOptions> {
         self.reading.as_ref().map(|reading| &reading.shape)
     }
 
     /// `None` for the usual one.
-    pub fn notation(&self) -> Option<&Notation> {
+    pub fn notation(&self) -> Option<&ValueNotation> {
         self.shape()
             .map(|shape| &shape.notation)
-            .filter(|notation| **notation != Notation::default())
+            .filter(|notation| **notation != ValueNotation::default())
     }
 
     /// Whether the records are the items of a JSON document. Then they have no lines.
@@ -303,7 +303,8 @@ impl DataFile {
 }
 
 /// Appends up to this number of decompressed bytes. Fewer mean the end of the file.
-pub type Stored<'a> = &'a mut dyn FnMut(&mut Vec<u8>, usize) -> Result<usize, StorageError>;
+pub type ReadDecompressed<'a> =
+    &'a mut dyn FnMut(&mut Vec<u8>, usize) -> Result<usize, StorageError>;
 
 /// Presents a binary file, such as a workbook, as lines of UTF-8.
 pub trait LineConverter: Debug + Send + Sync {
@@ -322,7 +323,7 @@ pub trait LineReader: Send {
         &mut self,
         source: &Arc<str>,
         file: &Arc<str>,
-        stored: Stored<'_>,
+        stored: ReadDecompressed<'_>,
         out: &mut Vec<u8>,
     ) -> Result<bool, StorageError>;
 }

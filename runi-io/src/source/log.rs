@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A range of offsets for each partition. A range may have gaps, because a compacted log has lost records.
-pub type Offsets = BTreeMap<i32, Range<u64>>;
+pub type PartitionOffsets = BTreeMap<i32, Range<u64>>;
 
 /// Opens the logs of a connector.
 pub trait LogSource: Debug + Send + Sync {
@@ -17,17 +17,21 @@ pub trait LogSource: Debug + Send + Sync {
     ///
     /// # Errors
     /// When the connection settings are invalid.
-    fn open_log(&self, spec: &SourceSpec<'_>) -> Result<Arc<dyn Log>, StorageError>;
+    fn open_log(&self, spec: &SourceSpec<'_>) -> Result<Arc<dyn LogConnection>, StorageError>;
 }
 
 /// An open connection to a log. A stream keeps it from one batch to the next.
-pub trait Log: Debug + Send + Sync {
+pub trait LogConnection: Debug + Send + Sync {
     /// The offsets that can be read now, with an empty range for each partition without records. If no partition goes beyond `known`, this
     /// first waits for new records, but not longer than `wait`.
     ///
     /// # Errors
     /// When the log does not exist, or cannot be reached.
-    fn offsets(&self, known: &Offsets, wait: Duration) -> Result<Offsets, StorageError>;
+    fn offsets(
+        &self,
+        known: &PartitionOffsets,
+        wait: Duration,
+    ) -> Result<PartitionOffsets, StorageError>;
 
     /// Reads the records with these offsets. Each batch has records of one partition, in the order of their offsets. Its
     /// [`RawRecords`](crate::rows::RawRecords) tell the partition and the offset of each.
@@ -37,7 +41,7 @@ pub trait Log: Debug + Send + Sync {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
-        offsets: &Offsets,
+        offsets: &PartitionOffsets,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError>;
 }

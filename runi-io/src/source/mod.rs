@@ -6,7 +6,7 @@
 //! next_batch   parallel: converts cells to the types of the contract
 //! ```
 //!
-//! Each record of a source becomes either one row of a batch or one [`Malformed`]. If a cell cannot be converted to the type of its field,
+//! Each record of a source becomes either one row of a batch or one [`MalformedRecord`]. If a cell cannot be converted to the type of its field,
 //! it is null in the batch and listed in [`CellFailures`], so the row can be quarantined with its original text. Values are never rounded
 //! or truncated: a decimal with too many digits, or a time that is more precise than the field, is such a failure.
 
@@ -20,24 +20,27 @@ mod log;
 mod names;
 mod read_before;
 
-pub use change_feed::{Bounds, ChangeFeed, ChangeSource, Changes, Cursor, Included, Next};
-pub use comparison::{Comparator, Comparison};
-pub use delta_guard::{DELTA_LOG, reject_delta_files};
-pub use drift::{Drift, WARN_ABOUT_DRIFT};
-pub use file::{
-    Blob, DataFile, LineConverter, LineReader, OpenFile, ReadAt, Reader, Reading, Stored,
+pub use change_feed::{
+    ChangeBatch, ChangeFeed, ChangeSource, FeedCursor, FeedLimits, FeedUpdate, SnapshotTransactions,
 };
-pub use log::{Log, LogSource, Offsets};
-pub use names::Names;
-pub use read_before::{Read, ReadBefore, Seen, content, still_has};
+pub use comparison::{ColumnComparison, Comparator};
+pub use delta_guard::{DELTA_LOG, reject_delta_files};
+pub use drift::{SchemaDrift, WARN_ABOUT_DRIFT};
+pub use file::{
+    Blob, BlobReader, DataFile, FileReadOptions, LineConverter, LineReader, OpenFile, ReadAt,
+    ReadDecompressed,
+};
+pub use log::{LogConnection, LogSource, PartitionOffsets};
+pub use names::NameIndex;
+pub use read_before::{ReadBefore, ReadInputs, ReadStamp, content_digest, still_has};
 
 use crate::error::StorageError;
-use crate::rows::{CellFailures, Malformed, Rows};
+use crate::rows::{CellFailures, MalformedRecord, RowBatch};
 use crate::secret::FileKey;
 use crate::types::to_arrow_field;
 use arrow::datatypes::{Schema, SchemaRef};
 use runi_model::contract::Contract;
-use runi_model::ir::{Compression, Csv, Format, Location};
+use runi_model::ir::{Compression, CsvDialect, DataLocation, StorageFormat};
 use runi_model::schema::Column;
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -86,7 +89,7 @@ pub trait Source: Debug + Send + Sync {
 pub struct SourceSpec<'a> {
     /// The name of the view.
     pub name: &'a str,
-    pub location: &'a Location,
+    pub location: &'a DataLocation,
     /// Without a contract, the schema comes from the files.
     pub contract: Option<&'a Contract>,
     /// The workspace. Relative paths start here and must not leave it.
@@ -95,7 +98,7 @@ pub struct SourceSpec<'a> {
     pub read_before: Option<&'a ReadBefore>,
     /// What is true for all rows that the scenario needs. A connector may leave out others, as long as this does not change which rows are
     /// duplicates.
-    pub needed: &'a [Comparison],
+    pub needed: &'a [ColumnComparison],
     /// The key of encrypted files. [`Connectors::read`](crate::connector::Connectors::read) sets it.
     pub key: Option<&'a FileKey>,
     /// Set by a signal. A source that is slow to open then returns [`StorageError::Interrupted`].
@@ -106,7 +109,7 @@ impl<'a> SourceSpec<'a> {
     /// For all rows.
     pub fn of(
         name: &'a str,
-        location: &'a Location,
+        location: &'a DataLocation,
         contract: Option<&'a Contract>,
         root: &'a Path,
     ) -> Self {
@@ -179,7 +182,7 @@ impl<'a> SourceSpec<'a> {
 
     /// What is true for all rows that the scenario needs, and also for all rows with the same key. So a file or a partition without such rows
     /// can be left out.
-    pub fn needed_of_files(&self) -> impl Iterator<Item = &Comparison> {
+    pub fn needed_of_files(&self) -> impl Iterator<Item = &ColumnComparison> {
         let is_in_keys = |column: &String| {
             self.contract
                 .is_none_or(|contract| contract.unique_columns().all(|key| key.contains(column)))
@@ -191,7 +194,7 @@ impl<'a> SourceSpec<'a> {
 
     /// Whether the scenario may need rows with these values, which divide a dataset into partitions.
     pub fn needs(&self, partition: &HashMap<String, Option<String>>) -> bool {
-        let value = |comparison: &Comparison| partition.get(&comparison.column);
+        let value = |comparison: &ColumnComparison| partition.get(&comparison.column);
         self.needed_of_files().all(|comparison| {
             value(comparison).is_none_or(|value| comparison.accepts(value.as_deref()))
         })
@@ -201,9 +204,10 @@ impl<'a> SourceSpec<'a> {
     #[must_use]
     pub fn compression(&self) -> Compression {
         match self.location.format {
-            Format::FixedWidth(ref format) => format.compression,
-            Format::Spreadsheet(_) => Compression::Auto,
-            Format::Csv(Csv { compression, .. }) | Format::Json { compression } => compression,
+            StorageFormat::FixedWidth(ref format) => format.compression,
+            StorageFormat::Spreadsheet(_) => Compression::Auto,
+            StorageFormat::Csv(CsvDialect { compression, .. })
+            | StorageFormat::Json { compression } => compression,
             _ => Compression::None,
         }
     }
@@ -256,7 +260,7 @@ pub struct OpenSource {
     /// The schema of all batches: [`contract_schema`] or, without a contract, the columns of the files.
     pub schema: SchemaRef,
     /// The drift that the contract allows.
-    pub drift: Vec<Drift>,
+    pub drift: Vec<SchemaDrift>,
     /// The number of records, if it is known before they are read.
     pub rows: Option<u64>,
     pub reader: Box<dyn SourceReader>,
@@ -277,7 +281,7 @@ impl OpenSource {
 struct NoRows;
 
 impl SourceReader for NoRows {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         Ok(None)
     }
 
@@ -305,11 +309,11 @@ impl fmt::Debug for OpenSource {
 
 /// Splits a source into pieces, and distributes them to any number of workers.
 pub trait SourceReader: Send + Sync {
-    /// The next piece, in ascending order of [`Piece::seq`]. `None` at the end.
+    /// The next piece, in ascending order of [`SourcePiece::seq`]. `None` at the end.
     ///
     /// # Errors
     /// When a file cannot be read or decompressed.
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError>;
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError>;
 
     /// The files that were read. Call it after [`Self::next`] has returned `None`.
     ///
@@ -325,7 +329,7 @@ pub trait SourceReader: Send + Sync {
     fn check_unchanged(&self) -> Result<(), StorageError>;
 
     /// The drift that was found while the rows were read. The contract allows it.
-    fn late_drift(&self) -> Vec<Drift> {
+    fn late_drift(&self) -> Vec<SchemaDrift> {
         Vec::new()
     }
 
@@ -339,7 +343,7 @@ pub trait SourceReader: Send + Sync {
 }
 
 /// A part of a source that is not decoded yet.
-pub trait Piece: Send {
+pub trait SourcePiece: Send {
     /// The position of the piece in the source, from 0 and without gaps.
     fn seq(&self) -> u64;
 
@@ -347,17 +351,17 @@ pub trait Piece: Send {
     ///
     /// # Errors
     /// When a typed file is damaged, or the contract does not allow the columns of a record. Invalid text records are not errors but
-    /// [`Decoded::malformed`].
-    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError>;
+    /// [`DecodedBatch::malformed`].
+    fn next_batch(&mut self) -> Result<Option<DecodedBatch>, StorageError>;
 }
 
 /// A batch of a source. Its size is limited, whatever the data.
 #[derive(Debug)]
-pub struct Decoded {
-    pub rows: Rows,
+pub struct DecodedBatch {
+    pub rows: RowBatch,
     /// The cells that could not be converted.
     pub failures: Vec<CellFailures>,
-    pub malformed: Vec<Malformed>,
+    pub malformed: Vec<MalformedRecord>,
     /// Includes malformed records.
     pub records: u64,
 }

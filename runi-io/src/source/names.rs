@@ -4,12 +4,12 @@ use std::collections::HashMap;
 
 /// A list of names. If a name occurs more than once, its first position counts.
 #[derive(Debug, Clone, Default)]
-pub struct Names {
+pub struct NameIndex {
     list: Vec<String>,
     positions: HashMap<Vec<u8>, usize>,
 }
 
-impl Names {
+impl NameIndex {
     /// The position of a name. `guess` is its probable position: most records have the same order.
     #[inline]
     pub fn find(&self, name: &[u8], guess: usize) -> Option<usize> {
@@ -55,7 +55,7 @@ impl Names {
     }
 }
 
-impl<T: Into<String>> FromIterator<T> for Names {
+impl<T: Into<String>> FromIterator<T> for NameIndex {
     fn from_iter<I: IntoIterator<Item = T>>(names: I) -> Self {
         let mut all = Self::default();
         names.into_iter().for_each(|name| all.push(name.into()));

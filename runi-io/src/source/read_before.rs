@@ -4,7 +4,7 @@ use super::file::DataFile;
 use crate::digests::digest;
 use crate::error::StorageError;
 use crate::redaction::SourcePrivacy;
-use crate::rewrites::Rewrites;
+use crate::rewrites::InputRewrites;
 use runi_model::lock;
 use runi_model::record::FileRecord;
 use serde::{Deserialize, Serialize};
@@ -16,9 +16,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// What one or more runs have read.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Read {
+pub struct ReadInputs {
     /// Files and Delta tables by path, each as the last run has read it.
-    pub files: BTreeMap<String, Seen>,
+    pub files: BTreeMap<String, ReadStamp>,
     /// See [`RunRecord::positions`](runi_model::record::RunRecord::positions).
     pub values: BTreeMap<String, String>,
 }
@@ -26,14 +26,14 @@ pub struct Read {
 /// `at` is in milliseconds since 1970.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Seen {
+pub enum ReadStamp {
     /// The file had this content at this time, or later.
     File { bytes: u64, digest: String, at: u64 },
     /// The table had this version at this time, or earlier.
     Table { version: u64, at: u64 },
 }
 
-impl Read {
+impl ReadInputs {
     /// Adds what later runs have read.
     pub fn extend(&mut self, later: Self) {
         self.files.extend(later.files);
@@ -44,20 +44,20 @@ impl Read {
 /// What earlier runs have read.
 #[derive(Debug, Default)]
 pub struct ReadBefore {
-    pub read: Read,
+    pub read: ReadInputs,
     privacy: SourcePrivacy,
     /// The workspace.
     root: PathBuf,
     /// The files that seemed to be newer than the run that has read them, but still have the same content.
     confirmed: Mutex<BTreeSet<String>>,
     /// The files of the batch that the run replaces. A file is removed from here when the run finds that it still has its rows.
-    replaced: Mutex<BTreeMap<String, Seen>>,
+    replaced: Mutex<BTreeMap<String, ReadStamp>>,
 }
 
 impl ReadBefore {
     pub fn new(
-        read: Read,
-        replaced: BTreeMap<String, Seen>,
+        read: ReadInputs,
+        replaced: BTreeMap<String, ReadStamp>,
         privacy: SourcePrivacy,
         root: &Path,
     ) -> Self {
@@ -74,14 +74,14 @@ impl ReadBefore {
     pub fn has_lost_rows(&self, name: &str) -> bool {
         // A hidden name changes with the content.
         !name.starts_with("blake3:")
-            && matches!(lock(&self.replaced).get(name), Some(Seen::File { .. }))
+            && matches!(lock(&self.replaced).get(name), Some(ReadStamp::File { .. }))
     }
 
     /// The newest version of a Delta table that a run has read, and when this run ended.
     pub fn version(&self, table: &str) -> Option<(u64, SystemTime)> {
         match self.read.files.get(table)? {
-            Seen::Table { version, at } => Some((*version, time(*at))),
-            Seen::File { .. } => None,
+            ReadStamp::Table { version, at } => Some((*version, time(*at))),
+            ReadStamp::File { .. } => None,
         }
     }
 
@@ -92,10 +92,10 @@ impl ReadBefore {
         files: Vec<DataFile>,
     ) -> Result<Vec<DataFile>, StorageError> {
         // An erasure may have changed one of these files just now, so this comes after they are listed.
-        let (rewrites, mut new) = (Rewrites::load(&self.root)?, Vec::new());
+        let (rewrites, mut new) = (InputRewrites::load(&self.root)?, Vec::new());
         for file in files {
             let earlier = lock(&self.replaced).get(&*file.name).cloned();
-            if let Some(Seen::File { bytes, digest, .. }) = earlier
+            if let Some(ReadStamp::File { bytes, digest, .. }) = earlier
                 && still_has(&file, bytes, &digest, &rewrites)?
             {
                 lock(&self.replaced).remove(&*file.name);
@@ -108,17 +108,17 @@ impl ReadBefore {
     }
 
     /// What earlier runs have read, as a run knows it that has started at `now`. Later runs need not compare the same files again.
-    pub fn confirmed_at(&self, now: u64) -> Read {
+    pub fn confirmed_at(&self, now: u64) -> ReadInputs {
         let mut read = self.read.clone();
         for name in lock(&self.confirmed).iter() {
-            if let Some(Seen::File { at, .. }) = read.files.get_mut(name) {
+            if let Some(ReadStamp::File { at, .. }) = read.files.get_mut(name) {
                 *at = now;
             }
         }
         read
     }
 
-    /// The name of a file in [`Read::files`].
+    /// The name of a file in [`ReadInputs::files`].
     pub fn name(&self, file: &FileRecord) -> String {
         if self.is_hidden(&file.name, &file.path) {
             hidden_name(&file.path, &file.digest)
@@ -137,23 +137,23 @@ impl ReadBefore {
         &self,
         source: &str,
         file: &DataFile,
-        rewrites: &Rewrites,
+        rewrites: &InputRewrites,
     ) -> Result<bool, StorageError> {
         if self.is_hidden(source, &file.name) {
-            return Ok(rewrites.history(&content(file)?).any(|content| {
+            return Ok(rewrites.history(&content_digest(file)?).any(|content| {
                 self.read
                     .files
                     .contains_key(&hidden_name(&file.name, content))
             }));
         }
 
-        let Some(Seen::File { bytes, digest, at }) = self.read.files.get(&*file.name) else {
+        let Some(ReadStamp::File { bytes, digest, at }) = self.read.files.get(&*file.name) else {
             return Ok(false);
         };
         if *bytes != file.bytes {
             return Ok(rewrites.has_changed(digest)
                 && rewrites
-                    .history(&content(file)?)
+                    .history(&content_digest(file)?)
                     .any(|content| content == digest));
         }
         if file.changed_at().is_some_and(|changed| changed < time(*at)) {
@@ -161,7 +161,7 @@ impl ReadBefore {
         }
 
         let is_same = rewrites
-            .history(&content(file)?)
+            .history(&content_digest(file)?)
             .any(|content| content == digest);
         if is_same {
             lock(&self.confirmed).insert(file.name.to_string());
@@ -180,16 +180,16 @@ pub fn still_has(
     file: &DataFile,
     bytes: u64,
     digest: &str,
-    rewrites: &Rewrites,
+    rewrites: &InputRewrites,
 ) -> Result<bool, StorageError> {
     Ok(start_of(file, bytes)? == digest
         || rewrites
-            .history(&content(file)?)
+            .history(&content_digest(file)?)
             .any(|content| content == digest))
 }
 
 /// The digest of a file.
-pub fn content(file: &DataFile) -> Result<String, StorageError> {
+pub fn content_digest(file: &DataFile) -> Result<String, StorageError> {
     start_of(file, u64::MAX)
 }
 

@@ -2,9 +2,9 @@
 
 use super::{ArgValue, ItemSpans, Spanned, StepDef, StepUse, TagArgs};
 use rowan::TextRange;
-use runi_model::contract::{Accept, Release};
+use runi_model::contract::{AcceptedChange, PrivacyRelease};
 use runi_model::interval::IntervalUnit;
-use runi_model::ir::{AlertEvent, Resources, Retry};
+use runi_model::ir::{AlertEvent, ResourceRequest, ScenarioRetry};
 use runi_model::name::{self, SinkArgs};
 use runi_model::scalar::{Duration, Percent};
 use runi_model::schedule::Schedule;
@@ -54,7 +54,7 @@ pub struct ScenarioDef {
     pub herd: Option<Spanned<String>>,
     /// Other tags above it, such as `@nightly`; selectors use them.
     pub labels: Vec<Spanned<String>>,
-    pub accepted: Vec<Spanned<Accept>>,
+    pub accepted: Vec<Spanned<AcceptedChange>>,
     pub sources: Vec<SourceTag>,
     pub steps: Vec<StepUse>,
     pub sinks: Vec<SinkTag>,
@@ -72,11 +72,11 @@ pub struct ScenarioDef {
     /// `@schedule("0 6 * * *", zone=Europe/Paris)`.
     pub schedule: Option<Spanned<Schedule>>,
     /// `@retry(times=3, backoff=30s)`.
-    pub retry: Option<Spanned<Retry>>,
+    pub retry: Option<Spanned<ScenarioRetry>>,
     /// `@timeout(1h)`.
     pub timeout: Option<Spanned<Duration>>,
     /// `@resources(cpu=2, memory=4GiB)`.
-    pub resources: Option<Spanned<Resources>>,
+    pub resources: Option<Spanned<ResourceRequest>>,
     pub synthetic: Option<SyntheticTag>,
     pub goldens: Vec<GoldenTag>,
     pub examples: Vec<ExamplesBlock>,
@@ -110,7 +110,7 @@ pub struct SourceTag {
     pub name: Option<Spanned<String>>,
     pub args: TagArgs,
     /// For the rows that break a rule of its contract.
-    pub releases: Vec<Spanned<Release>>,
+    pub releases: Vec<Spanned<PrivacyRelease>>,
     /// Whether the parser reported a problem in it, so that arguments may be missing.
     pub damaged: bool,
     pub range: TextRange,

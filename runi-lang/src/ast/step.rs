@@ -2,8 +2,8 @@
 
 use super::{ExamplesBlock, ModuleTag, Spanned, SpannedSql, TagArgs, TitledSql};
 use rowan::TextRange;
-use runi_model::contract::{Accept, OnFail, Release};
-use runi_model::ir::{MinGroup, Resources};
+use runi_model::contract::{AcceptedChange, OnFail, PrivacyRelease};
+use runi_model::ir::{MinGroup, ResourceRequest};
 use runi_model::types::DataType;
 use std::fmt;
 
@@ -27,10 +27,10 @@ pub struct StepUse {
     pub on_fail: Option<Spanned<OnFail>>,
     /// `@contract(Name)`: the contract that the rows after this step must satisfy.
     pub contract: Option<Spanned<String>>,
-    pub releases: Vec<Spanned<Release>>,
+    pub releases: Vec<Spanned<PrivacyRelease>>,
     pub min_group: Option<Spanned<MinGroup>>,
     /// What the slice of this step may use.
-    pub resources: Option<Spanned<Resources>>,
+    pub resources: Option<Spanned<ResourceRequest>>,
     /// The `@step(…)` tag.
     pub range: TextRange,
 }
@@ -52,7 +52,7 @@ pub struct StepDef {
     pub range: TextRange,
     pub doc: String,
     pub module: ModuleTag,
-    pub accepted: Vec<Spanned<Accept>>,
+    pub accepted: Vec<Spanned<AcceptedChange>>,
     pub params: Vec<StepParam>,
     /// `needs name type, …`.
     pub needs: Vec<(Spanned<String>, Spanned<DataType>)>,

@@ -13,7 +13,7 @@ use super::labels::{PrivacyLabel, accepts, is_as_strict};
 use super::masked_again::masked_by_others;
 use super::rows_between::chosen_rows;
 use runi_model::contract::{Contract, Field};
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::names::layer_order;
 use runi_model::diagnostics::privacy::{
     golden_leak, label_lost, rows_chosen_by_sensitive, without_inference,
@@ -48,9 +48,9 @@ pub fn check_across_scenarios(
                 .find(|(other, first)| *other != at && !(first.keeps_rows && sink.keeps_rows));
             if let Some((other, first)) = first {
                 found.push(same_target(
-                    sink.place(file),
+                    sink.span(file),
                     &sink.path,
-                    place(scenarios, *other, first),
+                    span(scenarios, *other, first),
                     false,
                 ));
             }
@@ -84,7 +84,7 @@ pub fn check_across_scenarios(
         for source in &facts.sources {
             if reads_state(&source.path, links) {
                 found.push(state_is_no_source(
-                    place(scenarios, at, source),
+                    span(scenarios, at, source),
                     &source.path,
                 ));
             }
@@ -107,7 +107,7 @@ pub fn check_across_scenarios(
                 continue;
             };
             let reader = ContractedSource {
-                place: place(scenarios, at, source),
+                span: span(scenarios, at, source),
                 source,
                 contract,
             };
@@ -125,7 +125,7 @@ pub fn check_across_scenarios(
             }
             found.extend(
                 lost.into_iter()
-                    .filter(|lost| reported.insert((lost.place.clone(), lost.message.clone()))),
+                    .filter(|lost| reported.insert((lost.span.clone(), lost.message.clone()))),
             );
         }
     }
@@ -135,10 +135,10 @@ pub fn check_across_scenarios(
 
 /// A golden with real rows.
 fn real_golden(file: &str, facts: &ScenarioFacts, golden: &GoldenInput) -> Diagnostic {
-    let place = golden.file.place(file);
+    let span = golden.file.span(file);
     if golden.is_before {
-        let mut problem = golden_leak(place, &golden.sink, &[])
-            .with_help("give `before=` a file of made-up rows");
+        let mut problem =
+            golden_leak(span, &golden.sink, &[]).with_help("give `before=` a file of made-up rows");
         problem.message = format!(
             "the golden of `{}` would contain the real rows of `before=`",
             golden.sink
@@ -147,12 +147,12 @@ fn real_golden(file: &str, facts: &ScenarioFacts, golden: &GoldenInput) -> Diagn
     }
 
     if !golden.columns.is_empty() {
-        return golden_leak(place, &golden.sink, &golden.columns);
+        return golden_leak(span, &golden.sink, &golden.columns);
     }
 
     let fields: Vec<String> = golden.chosen_by.iter().cloned().collect();
     let problem = rows_chosen_by_sensitive(
-        place,
+        span,
         "the scenario of this golden",
         &fields,
         std::slice::from_ref(&golden.output),
@@ -197,12 +197,12 @@ fn files_with_data(
         return;
     }
 
-    let mut data: BTreeMap<String, (Place, bool)> = BTreeMap::new();
+    let mut data: BTreeMap<String, (DiagnosticSpan, bool)> = BTreeMap::new();
     for (file, facts) in scenarios {
         for (endpoints, reads) in [(&facts.sinks, false), (&facts.sources, true)] {
             for endpoint in endpoints {
                 data.entry(links.resolve(&endpoint.path))
-                    .or_insert_with(|| (endpoint.place(file), reads));
+                    .or_insert_with(|| (endpoint.span(file), reads));
             }
         }
     }
@@ -217,7 +217,7 @@ fn files_with_data(
                 .chain([real.as_str()])
                 .find_map(|path| data.get(path))
             {
-                let place = Place {
+                let span = DiagnosticSpan {
                     path: (*file).to_owned(),
                     at: at.clone(),
                 };
@@ -226,7 +226,7 @@ fn files_with_data(
                 } else {
                     alert_into_data
                 };
-                found.push(problem(place, target, first.clone(), *reads));
+                found.push(problem(span, target, first.clone(), *reads));
             }
         }
     }
@@ -246,7 +246,7 @@ fn goldens_into_inputs(
             let is_matched =
                 is_glob(input) && matcher(input).is_some_and(|glob| glob.is_match(output.as_str()));
             if is_matched || links.resolve(input) == links.resolve(output) {
-                let [written, read] = [written_at, read_at].map(|at| Place {
+                let [written, read] = [written_at, read_at].map(|at| DiagnosticSpan {
                     path: (*file).to_owned(),
                     at: at.clone(),
                 });
@@ -257,8 +257,12 @@ fn goldens_into_inputs(
 }
 
 /// The span of an endpoint of the scenario at this position.
-fn place(scenarios: &WorkspaceScenarios<'_>, scenario: usize, endpoint: &EndpointFacts) -> Place {
-    endpoint.place(scenarios.get(scenario).map_or("", |(file, _)| file))
+fn span(
+    scenarios: &WorkspaceScenarios<'_>,
+    scenario: usize,
+    endpoint: &EndpointFacts,
+) -> DiagnosticSpan {
+    endpoint.span(scenarios.get(scenario).map_or("", |(file, _)| file))
 }
 
 fn rank(layer: &str) -> Option<u8> {
@@ -283,13 +287,13 @@ fn layer_problem(
     let written = sinks_read_by(source, sinks);
     let by_sink = written
         .iter()
-        .find_map(|(at, sink)| Some((layer_of(*at)?, Some(place(scenarios, *at, sink)))));
+        .find_map(|(at, sink)| Some((layer_of(*at)?, Some(span(scenarios, *at, sink)))));
     // The schema of a table is its layer: `gold.trades`.
     let by_table = || Some((source.table.as_deref()?.split_once('.')?.0, None));
-    let (other, sink): (&str, Option<Place>) = by_sink.or_else(by_table)?;
+    let (other, sink): (&str, Option<DiagnosticSpan>) = by_sink.or_else(by_table)?;
     let data = source.table.as_deref().unwrap_or(&source.path);
     (rank(other)? > own_rank)
-        .then(|| layer_order(place(scenarios, reader, source), layer, other, data, sink))
+        .then(|| layer_order(span(scenarios, reader, source), layer, other, data, sink))
 }
 
 /// The sinks that write what a source reads.
@@ -315,7 +319,7 @@ fn sinks_read_by<'f>(
 
 /// A source with a contract, and its span.
 struct ContractedSource<'f> {
-    place: Place,
+    span: DiagnosticSpan,
     source: &'f EndpointFacts,
     contract: ContractEntry,
 }
@@ -356,17 +360,17 @@ fn lost_labels(
         };
 
         let read_as = format!("{}.{}", contract.name, field.name);
-        let places = [
-            from.place(labeled.file),
+        let spans = [
+            from.span(labeled.file),
             field_span(&reader.contract, &field.name),
         ];
         let mut problem = label_lost(
-            reader.place.clone(),
+            reader.span.clone(),
             &column.field,
             &read_as,
             &label.to_string(),
             is_sink,
-            places,
+            spans,
         );
 
         if source.path != from.path {

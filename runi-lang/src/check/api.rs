@@ -7,8 +7,8 @@ use super::leaks::ShownPresence;
 use super::rows_between::SinkRows;
 use crate::ast::{ParamType, Spanned, StepAction, StepDef};
 use crate::workspace::{Environment, Herd};
-use runi_model::contract::{OnFail, Release};
-use runi_model::diagnostic::{At, Diagnostic, Place};
+use runi_model::contract::{OnFail, PrivacyRelease};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, SpanTarget};
 use runi_model::ir::{ContractBinding, RecordFormat};
 use runi_model::types::DataType;
 use serde::{Deserialize, Serialize};
@@ -173,11 +173,11 @@ pub struct ScenarioFacts {
     /// The files with rows for its goldens, where the golden shows something about sensitive fields of these rows.
     pub(crate) golden_inputs: Vec<GoldenInput>,
     /// Each file that a golden reads, with the position of this golden in `goldens`.
-    pub(crate) golden_reads: Vec<(usize, String, At)>,
+    pub(crate) golden_reads: Vec<(usize, String, SpanTarget)>,
     /// The files to which it appends alerts, and where the feature file specifies them.
-    pub(crate) alerts: Vec<(String, At)>,
+    pub(crate) alerts: Vec<(String, SpanTarget)>,
     /// The files of its goldens, which `runi test --update` overwrites.
-    pub(crate) goldens: Vec<(String, At)>,
+    pub(crate) goldens: Vec<(String, SpanTarget)>,
     /// What its alerts tell about rows, with their targets.
     pub(crate) alert_rows: Vec<(String, SinkRows)>,
     /// What its sources and steps let go.
@@ -235,8 +235,8 @@ impl ScenarioFacts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseFacts {
     pub view: String,
-    pub release: Release,
-    pub(crate) at: At,
+    pub release: PrivacyRelease,
+    pub(crate) at: SpanTarget,
 }
 
 /// Facts about a source or a sink.
@@ -271,7 +271,7 @@ pub struct EndpointFacts {
     /// The value of `table=`, if it is used instead of a path.
     pub table: Option<String>,
     /// Where the feature file specifies the path.
-    pub at: At,
+    pub at: SpanTarget,
 }
 
 /// A file with rows for a golden. They must be made up.
@@ -291,7 +291,7 @@ pub(crate) struct GoldenInput {
 }
 
 impl EndpointFacts {
-    pub(crate) fn new(path: String, format: RecordFormat, at: At) -> Self {
+    pub(crate) fn new(path: String, format: RecordFormat, at: SpanTarget) -> Self {
         Self {
             path,
             of_all_days: None,
@@ -318,8 +318,8 @@ impl EndpointFacts {
     }
 
     /// Where the path is specified. `file` is the feature file.
-    pub(super) fn place(&self, file: &str) -> Place {
-        Place {
+    pub(super) fn span(&self, file: &str) -> DiagnosticSpan {
+        DiagnosticSpan {
             path: file.to_owned(),
             at: self.at.clone(),
         }
@@ -333,7 +333,7 @@ pub struct RunRequirement {
     /// The path, glob or secret reference, resolved in the environment.
     pub value: String,
     /// Where the feature file uses it.
-    pub at: At,
+    pub at: SpanTarget,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

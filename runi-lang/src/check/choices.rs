@@ -8,18 +8,18 @@ use super::leaks::SourcePresence;
 use super::rows_between::SinkRows;
 use super::scenario::{ScenarioChecker, ScenarioView};
 use crate::ast::SinkRoute;
-use runi_model::contract::{Classification, Contract, Field, FieldRules, Key, OnFail};
-use runi_model::diagnostic::Place;
+use runi_model::contract::{Classification, Contract, Field, FieldRules, OnFail, UniqueKey};
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::privacy::{rows_chosen_by_sensitive, without_inference};
 use runi_model::ir::AlertEvent;
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A condition, a key or an order that decides by sensitive fields which rows there are.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct RowChoice {
-    place: Place,
+    span: DiagnosticSpan,
     /// Such as ``a `@then` ``.
     what: String,
     labels: PrivacyLabels,
@@ -44,11 +44,16 @@ impl RowChoices {
     }
 
     /// Adds a choice, unless it does not depend on sensitive fields.
-    pub(crate) fn add(&mut self, place: Place, what: impl Into<String>, labels: PrivacyLabels) {
+    pub(crate) fn add(
+        &mut self,
+        span: DiagnosticSpan,
+        what: impl Into<String>,
+        labels: PrivacyLabels,
+    ) {
         self.presences.merge(&labels.without_values());
         if !labels.is_empty() {
             self.choices.push(Arc::new(RowChoice {
-                place,
+                span,
                 what: what.into(),
                 labels,
             }));
@@ -105,15 +110,11 @@ impl RowChoices {
                 .any(|influencer| influencer.field.is_called(field))
             {
                 is_used = true;
-                let RowChoice {
-                    place,
-                    what,
-                    labels,
-                } = &**choice;
+                let RowChoice { span, what, labels } = &**choice;
                 let mut labels = labels.clone();
                 labels.release(field);
                 *choice = Arc::new(RowChoice {
-                    place: place.clone(),
+                    span: span.clone(),
                     what: what.clone(),
                     labels,
                 });
@@ -124,7 +125,7 @@ impl RowChoices {
         is_used
     }
 
-    /// Adds the rules of a contract that set rows aside. `place` is where the contract is used, and `cols` are the columns there.
+    /// Adds the rules of a contract that set rows aside. `span` is where the contract is used, and `cols` are the columns there.
     ///
     /// Whether a source's cell satisfies the rules on its field's own line is public, but not whether a computed cell does.
     pub(crate) fn add_contract(
@@ -132,7 +133,7 @@ impl RowChoices {
         ctx: &CheckContext<'_>,
         entry: &ContractEntry,
         cols: &[TracedColumn],
-        place: &Place,
+        span: &DiagnosticSpan,
     ) {
         let contract = &entry.binding.contract;
         if contract.references.is_empty() && cols.iter().all(|col| !col.is_sensitive()) {
@@ -160,7 +161,7 @@ impl RowChoices {
                     .for_each(|col| labels.merge(&shown_by_equal_cells(col)));
             }
             self.add(
-                place.clone(),
+                span.clone(),
                 format!("the key of `{}`", contract.name),
                 labels,
             );
@@ -181,7 +182,7 @@ impl RowChoices {
             {
                 labels.merge(&PrivacyLabels::of_field(&other, field, ""));
             }
-            self.add(place.clone(), what, labels);
+            self.add(span.clone(), what, labels);
         }
 
         let input = schema(cols);
@@ -190,11 +191,11 @@ impl RowChoices {
             .iter()
             .filter(|rule| is_enforced(rule.on_fail))
         {
-            if let Ok(typed) = ctx.engine.expr(&rule.sql, &input, &Bindings::new()) {
+            if let Ok(typed) = ctx.engine.expr(&rule.sql, &input, &SqlBindings::new()) {
                 let mut labels = labels_of_value(&typed, cols);
                 labels.merge(&labels_of_failure(&typed, cols));
                 self.add(
-                    place.clone(),
+                    span.clone(),
                     format!("the rule \"{}\" of `{}`", rule.title, contract.name),
                     labels,
                 );
@@ -221,7 +222,7 @@ impl RowChoices {
                 labels.merge(col.presence());
             }
             self.add(
-                place.clone(),
+                span.clone(),
                 format!("a rule of `{}.{}`", contract.name, field.name),
                 labels,
             );
@@ -261,7 +262,7 @@ fn has_known_rules(
 fn unique_rules<'c>(
     contract: &'c Contract,
     field: &'c Field,
-) -> impl Iterator<Item = (&'c Key, OnFail)> {
+) -> impl Iterator<Item = (&'c UniqueKey, OnFail)> {
     let alone = contract
         .keys
         .iter()
@@ -327,7 +328,7 @@ pub(super) fn enforced_rules(contract: &Contract, field: &Field) -> EnforcedRule
     let values = field.ty.has_enum().then_some(field.rules.enumeration);
     let mut of_value = limits.chain(forms).chain(values);
 
-    let unique: Vec<&Key> = unique_rules(contract, field)
+    let unique: Vec<&UniqueKey> = unique_rules(contract, field)
         .filter(|(_, on_fail)| *on_fail == OnFail::Quarantine)
         .map(|(key, _)| key)
         .collect();
@@ -359,7 +360,7 @@ pub(crate) fn choices_of_switches(
         {
             let labels = labels_of_value(&typed, &view.cols);
             by_view.entry(*at).or_default().add(
-                checker.ctx.place(sql.range),
+                checker.ctx.span(sql.range),
                 "a sink's `when`",
                 labels,
             );
@@ -416,7 +417,7 @@ pub(crate) fn add_alerts(
         });
         column
             .iter()
-            .for_each(|col| ages.add(view.place.clone(), "`@freshness`", col.value.clone()));
+            .for_each(|col| ages.add(view.span.clone(), "`@freshness`", col.value.clone()));
     }
 
     for alert in &scenario.alerts {
@@ -555,7 +556,7 @@ impl ShownChoices {
         for (choice, fields, targets) in self.0 {
             let fields: Vec<String> = fields.into_iter().collect();
             let found =
-                rows_chosen_by_sensitive(choice.place.clone(), &choice.what, &fields, &targets);
+                rows_chosen_by_sensitive(choice.span.clone(), &choice.what, &fields, &targets);
             ctx.emit(if denies_inference {
                 without_inference(found)
             } else {

@@ -3,10 +3,10 @@
 use super::labels::{PrivacyLabels, SensitiveField};
 use super::sink_columns::has_floats;
 use runi_model::contract::Mask;
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::lookup::position;
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Certainty, ColumnRef, Dependence, Influence, MaskSet, TypedExpr};
+use runi_model::sql::{ColumnRef, Dependence, Influence, LineageCertainty, MaskSet, TypedExpr};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -27,7 +27,7 @@ pub(crate) struct ColumnTrace {
     /// The source columns that it is derived from.
     pub(crate) origins: BTreeMap<ColumnRef, Dependence>,
     /// How exact `origins` is.
-    pub(crate) certainty: Certainty,
+    pub(crate) certainty: LineageCertainty,
 }
 
 impl Deref for TracedColumn {
@@ -58,7 +58,7 @@ impl TracedColumn {
             value,
             presence,
             origins: BTreeMap::new(),
-            certainty: Certainty::Exact,
+            certainty: LineageCertainty::Exact,
         }))
     }
 
@@ -207,7 +207,7 @@ impl TracedColumn {
     /// Adds a stage to the way of every label. `describe` gets the name of the column, and returns the description and the name of the stage.
     pub(crate) fn add_stage(
         &mut self,
-        place: &Place,
+        span: &DiagnosticSpan,
         describe: impl FnOnce(&str) -> (String, String),
     ) {
         if self.value.is_empty() && self.presence.is_empty() {
@@ -215,8 +215,8 @@ impl TracedColumn {
         }
         let (description, name) = describe(&self.column.name);
         let own = &mut **self;
-        own.value.add_stage(place, &description, &name);
-        own.presence.add_stage(place, &description, &name);
+        own.value.add_stage(span, &description, &name);
+        own.presence.add_stage(span, &description, &name);
     }
 }
 
@@ -229,12 +229,14 @@ pub(super) fn kept_by_source(ty: &DataType) -> MaskSet {
     }
 }
 
-pub(crate) fn less_certain(a: &Certainty, b: &Certainty) -> Certainty {
+pub(crate) fn less_certain(a: &LineageCertainty, b: &LineageCertainty) -> LineageCertainty {
     match (a, b) {
-        (Certainty::Opaque(_), _) => a.clone(),
-        (_, Certainty::Opaque(_)) => b.clone(),
-        (Certainty::Approximate, _) | (_, Certainty::Approximate) => Certainty::Approximate,
-        _ => Certainty::Exact,
+        (LineageCertainty::Opaque(_), _) => a.clone(),
+        (_, LineageCertainty::Opaque(_)) => b.clone(),
+        (LineageCertainty::Approximate, _) | (_, LineageCertainty::Approximate) => {
+            LineageCertainty::Approximate
+        }
+        _ => LineageCertainty::Exact,
     }
 }
 

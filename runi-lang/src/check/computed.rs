@@ -11,7 +11,7 @@ use super::leaks::SourcePresence;
 use super::rows_between::SinkRows;
 use super::sources::is_never_null;
 use runi_model::contract::{Contract, Field, Mask};
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::privacy::{
     computed_elsewhere, presence_leak, rows_chosen_by_sensitive, without_inference,
 };
@@ -199,7 +199,7 @@ impl<'f> ComputedColumnRead<'_, 'f> {
             if !targets.is_empty() {
                 found.add(self.file, &self.source.view, &what, || {
                     let problem = rows_chosen_by_sensitive(
-                        self.source.place(self.file),
+                        self.source.span(self.file),
                         &what,
                         std::slice::from_ref(&name),
                         &targets,
@@ -223,7 +223,7 @@ impl<'f> ComputedColumnRead<'_, 'f> {
             for masked in read.filter(|masked| !self.column.masks.contains(&masked.mask)) {
                 found.add(self.file, &sink.path, &masked.column, || {
                     computed_elsewhere(
-                        sink.place(self.file),
+                        sink.span(self.file),
                         &masked.column,
                         masked.mask.name(),
                         self.writer(),
@@ -245,7 +245,7 @@ impl<'f> ComputedColumnRead<'_, 'f> {
                 } else if is_decided {
                     found.add(self.file, &sink.path, &shown.column, || {
                         presence_leak(
-                            sink.place(self.file),
+                            sink.span(self.file),
                             &shown.column,
                             &shown.of.field,
                             self.writer(),
@@ -257,8 +257,8 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         copies
     }
 
-    fn writer(&self) -> Place {
-        self.column.writer.facts.place(self.column.writer.file)
+    fn writer(&self) -> DiagnosticSpan {
+        self.column.writer.facts.span(self.column.writer.file)
     }
 
     fn is_of(&self, presence: &SourcePresence) -> bool {

@@ -7,13 +7,13 @@ use super::labels::PrivacyLabels;
 use super::resolve::is_interchangeable;
 use super::sources::is_never_null;
 use runi_model::contract::Field;
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::sinks::{sink_missing_column, sink_nullable, sink_type};
 use runi_model::lookup::position;
 use runi_model::types::DataType;
 
-pub(crate) fn field_span(entry: &ContractEntry, field: &str) -> Place {
-    Place::item(
+pub(crate) fn field_span(entry: &ContractEntry, field: &str) -> DiagnosticSpan {
+    DiagnosticSpan::item(
         &*entry.path,
         format!("{}/field/{field}", entry.binding.contract.name),
     )
@@ -24,14 +24,14 @@ fn check_schema(
     ctx: &CheckContext<'_>,
     cols: &[TracedColumn],
     entry: &ContractEntry,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     let contract = &entry.binding.contract;
     for field in &contract.fields {
         let declared = || field_span(entry, &field.name);
         match find(cols, &field.name) {
             None => ctx.emit(sink_missing_column(
-                place.clone(),
+                span.clone(),
                 &contract.name,
                 &field.name,
                 &names(cols),
@@ -39,7 +39,7 @@ fn check_schema(
             )),
             Some(col) if !has_type_of(ctx, &col.column.ty, field) => {
                 ctx.emit(sink_type(
-                    place.clone(),
+                    span.clone(),
                     &contract.name,
                     &field.name,
                     &col.column.ty,
@@ -63,9 +63,9 @@ pub(crate) fn check_sink_columns(
     ctx: &CheckContext<'_>,
     cols: &[TracedColumn],
     entry: &ContractEntry,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
-    check_schema(ctx, cols, entry, place);
+    check_schema(ctx, cols, entry, span);
 
     let contract = &entry.binding.contract;
     for field in contract
@@ -77,7 +77,7 @@ pub(crate) fn check_sink_columns(
             .is_some_and(|col| col.column.nullable && has_type_of(ctx, &col.column.ty, field))
         {
             ctx.emit(sink_nullable(
-                place.clone(),
+                span.clone(),
                 &contract.name,
                 &field.name,
                 field_span(entry, &field.name),
@@ -91,9 +91,9 @@ pub(crate) fn apply_step_contract(
     ctx: &CheckContext<'_>,
     cols: &mut [TracedColumn],
     entry: &ContractEntry,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
-    check_schema(ctx, cols, entry, place);
+    check_schema(ctx, cols, entry, span);
 
     let contract = &entry.binding.contract;
     for field in &contract.fields {

@@ -7,8 +7,8 @@ use super::literal;
 use super::resolve::is_interchangeable;
 use crate::ast::{ContractFile, SpannedSql};
 use runi_model::compatibility::rules;
-use runi_model::contract::{Contract, FORMATS, Field, Key, Mask, ValueRange};
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::contract::{Contract, FORMATS, Field, Mask, UniqueKey, ValueRange};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::history::accept_unknown_rule;
 use runi_model::diagnostics::names::{duplicate_name, unknown_column};
 use runi_model::diagnostics::privacy::unknown_role;
@@ -52,11 +52,11 @@ struct ContractChecker<'c, 'a> {
 
 impl ContractChecker<'_, '_> {
     /// The span of an item, by its key below the contract's name.
-    fn place(&self, key: &str) -> Place {
+    fn span(&self, key: &str) -> DiagnosticSpan {
         let key = format!("{}/{key}", self.contract.name);
         match self.file.spans.get(&key) {
-            Some(range) => self.ctx.place(range),
-            None => Place::item(self.ctx.path, key),
+            Some(range) => self.ctx.span(range),
+            None => DiagnosticSpan::item(self.ctx.path, key),
         }
     }
 
@@ -76,8 +76,8 @@ impl ContractChecker<'_, '_> {
     }
 
     /// The span of a whole tag, for a name inside it. It has no text range, because a fix for the name would replace the whole tag.
-    fn whole_tag(&self, tag: &str) -> Place {
-        Place::item(self.ctx.path, format!("{}/{tag}", self.contract.name))
+    fn whole_tag(&self, tag: &str) -> DiagnosticSpan {
+        DiagnosticSpan::item(self.ctx.path, format!("{}/{tag}", self.contract.name))
     }
 
     /// Reports unknown fields in keys and `@renamed_from`, and fields with reserved or former names.
@@ -89,7 +89,7 @@ impl ContractChecker<'_, '_> {
             .filter(|field| self.contract.reserved.contains(&field.name))
         {
             self.ctx.emit(contracts::reserved_name(
-                self.place(&format!("field/{}", field.name)),
+                self.span(&format!("field/{}", field.name)),
                 &field.name,
             ));
         }
@@ -133,14 +133,14 @@ impl ContractChecker<'_, '_> {
     }
 
     /// Rejects JSON in a tag that compares values: the same value has many texts, such as `1` and `1.0`.
-    fn compared(&self, place: &str, tag: &str, column: &str) {
+    fn compared(&self, span: &str, tag: &str, column: &str) {
         if let Some(field) = self
             .contract
             .field(column)
             .filter(|field| field.ty.has_json())
         {
             self.ctx.emit(contracts::rule_type(
-                self.place(place),
+                self.span(span),
                 tag,
                 column,
                 &field.ty,
@@ -150,7 +150,7 @@ impl ContractChecker<'_, '_> {
     }
 
     /// Checks the column that decides which of several duplicates is kept.
-    fn order(&self, key: &Key, tag: &str) {
+    fn order(&self, key: &UniqueKey, tag: &str) {
         let Some(order) = &key.order else { return };
         match self.contract.field(order).map(|field| &field.ty) {
             None => self.unknown_field(tag, order, self.contract),
@@ -159,7 +159,7 @@ impl ContractChecker<'_, '_> {
             Some(ty) => {
                 let expected = "an integer, a float, a date or a timestamp";
                 self.ctx.emit(contracts::rule_type(
-                    self.place(tag),
+                    self.span(tag),
                     "order",
                     order,
                     ty,
@@ -170,7 +170,7 @@ impl ContractChecker<'_, '_> {
     }
 
     fn field(&self, field: &Field) {
-        let tag = |name: &str| self.place(&format!("field/{}/@{name}", field.name));
+        let tag = |name: &str| self.span(&format!("field/{}/@{name}", field.name));
         let wrong_type = |name: &str, expected: &str| {
             self.ctx.emit(contracts::rule_type(
                 tag(name),
@@ -248,7 +248,7 @@ impl ContractChecker<'_, '_> {
     }
 
     /// Warns about misspelled roles: with one, nobody could read the field.
-    fn access(&self, field: &Field, place: &Place) {
+    fn access(&self, field: &Field, span: &DiagnosticSpan) {
         if field.sensitivity.access.is_empty() {
             return;
         }
@@ -271,12 +271,12 @@ impl ContractChecker<'_, '_> {
         {
             if let Some(near) = nearest(role, roles.iter().map(String::as_str)) {
                 self.ctx
-                    .emit(unknown_role(place.clone(), &field.name, role, near));
+                    .emit(unknown_role(span.clone(), &field.name, role, near));
             }
         }
     }
 
-    fn bounds(&self, name: &str, range: &ValueRange, ty: &DataType, place: Place) {
+    fn bounds(&self, name: &str, range: &ValueRange, ty: &DataType, span: DiagnosticSpan) {
         let mut is_valid = true;
         for bound in [&range.min, &range.max].into_iter().flatten() {
             // A bound is only compared, so it may have more digits than the field's decimal type.
@@ -290,7 +290,7 @@ impl ContractChecker<'_, '_> {
             };
             if let Err(why) = literal::parse(bound, ty) {
                 self.ctx
-                    .emit(types::bad_value(place.clone(), bound, ty, &why.to_string()));
+                    .emit(types::bad_value(span.clone(), bound, ty, &why.to_string()));
                 is_valid = false;
             }
         }
@@ -299,7 +299,7 @@ impl ContractChecker<'_, '_> {
             let order = literal::compare(min, max, ty);
             if order.is_some_and(|order| order.is_gt() || (order.is_eq() && range.exclusive)) {
                 self.ctx.emit(contracts::empty_range(
-                    place,
+                    span,
                     name,
                     min,
                     max,
@@ -310,7 +310,7 @@ impl ContractChecker<'_, '_> {
     }
 
     /// A default is a literal (JSON for lists, structs and maps), or an expression of the field's type.
-    fn default(&self, default: &str, field: &Field, place: Place) {
+    fn default(&self, default: &str, field: &Field, span: DiagnosticSpan) {
         let text = default.trim();
         if text.eq_ignore_ascii_case("null") {
             return;
@@ -325,7 +325,7 @@ impl ContractChecker<'_, '_> {
         let typed = self.ctx.engine.expr(text, &Schema::default(), &Vec::new());
         if !typed.is_ok_and(|typed| is_interchangeable(&typed.ty, &field.ty) && quoted.is_none()) {
             self.ctx.emit(types::bad_value(
-                place,
+                span,
                 quoted.as_deref().unwrap_or(text),
                 &field.ty,
                 &why.to_string(),
@@ -333,7 +333,7 @@ impl ContractChecker<'_, '_> {
         }
     }
 
-    fn mask(&self, mask: &Mask, field: &Field, place: Place) {
+    fn mask(&self, mask: &Mask, field: &Field, span: DiagnosticSpan) {
         let problem = match mask {
             Mask::Generalise { to } => check_rounding(to, &field.ty)
                 .err()
@@ -346,7 +346,7 @@ impl ContractChecker<'_, '_> {
 
         if let Some(why) = problem {
             self.ctx.emit(contracts::bad_mask(
-                place,
+                span,
                 mask.name(),
                 &field.name,
                 &field.ty,
@@ -367,8 +367,8 @@ impl ContractChecker<'_, '_> {
 
         let schema = self.contract.schema();
         for (i, rule) in self.contract.rules.iter().enumerate() {
-            let place = self.place(&format!("rule/{i}/sql"));
-            match place.text_range() {
+            let span = self.span(&format!("rule/{i}/sql"));
+            match span.text_range() {
                 Some(range) => {
                     let sql = SpannedSql {
                         text: rule.sql.clone(),
@@ -384,7 +384,7 @@ impl ContractChecker<'_, '_> {
                         .err()
                         .unwrap_or_default()
                     {
-                        self.ctx.emit(sql_error(place.clone(), &error, &|_| false));
+                        self.ctx.emit(sql_error(span.clone(), &error, &|_| false));
                     }
                 }
             }
@@ -422,7 +422,7 @@ impl ContractChecker<'_, '_> {
                 None => self.unknown_field(&tag, &reference.target, target),
                 Some(other) if !is_interchangeable(&field.ty, &other.ty) => {
                     self.ctx.emit(contracts::bad_reference(
-                        self.place(&tag),
+                        self.span(&tag),
                         format!(
                             "`{}` is `{}`, but `{}.{}` is `{}`",
                             field.name, field.ty, target.name, other.name, other.ty
@@ -445,7 +445,7 @@ impl ContractChecker<'_, '_> {
             .filter(|(_, accept)| rules::find(&accept.rule).is_none())
         {
             self.ctx.emit(accept_unknown_rule(
-                self.place(&numbered("@accept", i + 1)),
+                self.span(&numbered("@accept", i + 1)),
                 &self.contract.name,
                 &accept.rule,
             ));
@@ -460,7 +460,7 @@ impl ContractChecker<'_, '_> {
             None => self.unknown_field("@freshness", &freshness.column, self.contract),
             Some(field) if !matches!(field.ty, DataType::Timestamp { .. } | DataType::Unknown) => {
                 self.ctx.emit(contracts::bad_freshness(
-                    self.place("@freshness"),
+                    self.span("@freshness"),
                     &freshness.column,
                     &field.ty,
                 ));

@@ -5,12 +5,12 @@ use super::location::{UndefinedVariable, interpolate};
 use super::{ContractEntry, WorkspaceLookup};
 use crate::ast::{ScenarioDef, SpannedSql, TagArgs};
 use crate::workspace::plugin;
-use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange, TextSize};
 use runi_model::diagnostics::{names, types};
 use runi_model::interval::Interval;
 use runi_model::schema::Schema;
 use runi_model::sql::{
-    Bindings, ImpossibleComparison, SqlEngine, SqlError, SqlErrorKind, TypedExpr, TypedQuery,
+    ImpossibleComparison, SqlBindings, SqlEngine, SqlError, SqlErrorKind, TypedExpr, TypedQuery,
 };
 use runi_model::types::DataType;
 use std::cell::{Cell, RefCell};
@@ -55,8 +55,8 @@ impl<'a> CheckContext<'a> {
         CheckContext::new(path, self.lookup, self.engine)
     }
 
-    pub(crate) fn place(&self, range: TextRange) -> Place {
-        Place::range(self.path, range)
+    pub(crate) fn span(&self, range: TextRange) -> DiagnosticSpan {
+        DiagnosticSpan::range(self.path, range)
     }
 
     /// Starts a scenario. In a damaged one, an unknown name may be defined in the part that could not be parsed.
@@ -105,7 +105,7 @@ impl<'a> CheckContext<'a> {
         diagnostics.sort_by(|a, b| {
             let start = |diagnostic: &Diagnostic| {
                 diagnostic
-                    .place
+                    .span
                     .text_range()
                     .map_or(0, |range| u32::from(range.start()))
             };
@@ -115,12 +115,12 @@ impl<'a> CheckContext<'a> {
         diagnostics
     }
 
-    /// Finds a contract, or reports at `place` that it does not exist.
-    pub(crate) fn contract(&self, name: &str, place: Place) -> Option<ContractEntry> {
+    /// Finds a contract, or reports at `span` that it does not exist.
+    pub(crate) fn contract(&self, name: &str, span: DiagnosticSpan) -> Option<ContractEntry> {
         let entry = self.lookup.contract(name);
         if entry.is_none() {
             self.emit(names::unknown_contract(
-                place,
+                span,
                 name,
                 &self.lookup.contract_names(),
             ));
@@ -133,15 +133,15 @@ impl<'a> CheckContext<'a> {
         self.lookup.contract(args.text("contract")?)
     }
 
-    /// Replaces the variables of the environment in `text`, or reports the first unknown one at `place`.
-    pub(crate) fn interpolate(&self, text: &str, place: &Place) -> Option<String> {
+    /// Replaces the variables of the environment in `text`, or reports the first unknown one at `span`.
+    pub(crate) fn interpolate(&self, text: &str, span: &DiagnosticSpan) -> Option<String> {
         let environment = self.lookup.environment();
         match interpolate(text, &environment.vars, self.has_interval.get()) {
             Ok(text) => Some(text),
             Err(UndefinedVariable(unknown)) => {
                 let known: Vec<String> = environment.vars.keys().cloned().collect();
                 self.emit(names::unknown_variable(
-                    place.clone(),
+                    span.clone(),
                     &unknown,
                     &environment.name,
                     &known,
@@ -152,7 +152,7 @@ impl<'a> CheckContext<'a> {
     }
 
     /// The variables of the environment that the SQL of a scenario reads, and the functions of plugins that it calls.
-    pub(crate) fn variables(&self, scenario: &ScenarioDef) -> Bindings {
+    pub(crate) fn variables(&self, scenario: &ScenarioDef) -> SqlBindings {
         let vars = &self.lookup.environment().vars;
         let reads = |sql: &SpannedSql, name: &str| {
             let mut parts = sql
@@ -176,7 +176,7 @@ impl<'a> CheckContext<'a> {
     }
 
     /// The functions and steps of plugins that these texts call.
-    pub(crate) fn functions<'s>(&self, texts: impl Iterator<Item = &'s SpannedSql>) -> Bindings {
+    pub(crate) fn functions<'s>(&self, texts: impl Iterator<Item = &'s SpannedSql>) -> SqlBindings {
         plugin::called_in(
             &self.lookup.environment().plugins,
             texts.map(|sql| sql.text.as_str()),
@@ -188,7 +188,7 @@ impl<'a> CheckContext<'a> {
         &self,
         sql: &SpannedSql,
         input: &Schema,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Option<TypedExpr> {
         let typed = self
             .engine
@@ -205,14 +205,14 @@ impl<'a> CheckContext<'a> {
         &self,
         sql: &SpannedSql,
         input: &Schema,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
         what: &str,
     ) -> Option<TypedExpr> {
         let typed = self.expr(sql, input, bindings)?;
         match typed.ty {
             DataType::Boolean | DataType::Null | DataType::Unknown => Some(typed),
             ref other => {
-                self.emit(types::not_boolean(self.place(sql.range), what, other));
+                self.emit(types::not_boolean(self.span(sql.range), what, other));
                 None
             }
         }
@@ -223,7 +223,7 @@ impl<'a> CheckContext<'a> {
         &self,
         sql: &SpannedSql,
         views: &[(String, Schema)],
-        bindings: &Bindings,
+        bindings: &SqlBindings,
         is_later_step: &dyn Fn(&str) -> bool,
     ) -> Option<TypedQuery> {
         let typed = self
@@ -244,9 +244,9 @@ impl<'a> CheckContext<'a> {
     /// Warns about comparisons that are never true, such as of an enum with a value that it does not have.
     fn impossible_comparisons(&self, sql: &SpannedSql, found: &[ImpossibleComparison]) {
         for comparison in found {
-            let place = self.place(range_in_file(sql, comparison.range.as_ref()));
+            let span = self.span(range_in_file(sql, comparison.range.as_ref()));
             self.emit(types::impossible_comparison(
-                place,
+                span,
                 &comparison.column,
                 &comparison.text,
                 &comparison.values,
@@ -273,7 +273,7 @@ impl<'a> CheckContext<'a> {
                 );
             }
             self.emit(sql_error(
-                self.place(range_in_file(sql, error.range.as_ref())),
+                self.span(range_in_file(sql, error.range.as_ref())),
                 &error,
                 is_later_step,
             ));
@@ -298,28 +298,24 @@ fn range_in_file(sql: &SpannedSql, range: Option<&Range<usize>>) -> TextRange {
 }
 
 pub(crate) fn sql_error(
-    place: Place,
+    span: DiagnosticSpan,
     error: &SqlError,
     is_later_step: &dyn Fn(&str) -> bool,
 ) -> Diagnostic {
     let help = error.help.as_deref();
     match &error.kind {
-        SqlErrorKind::Syntax => types::sql_syntax(place, &error.message, help),
-        SqlErrorKind::UnknownColumn { name, known } => {
-            names::unknown_column(place, name, "", known)
-        }
-        SqlErrorKind::AmbiguousColumn { name } => names::ambiguous_column(place, name),
+        SqlErrorKind::Syntax => types::sql_syntax(span, &error.message, help),
+        SqlErrorKind::UnknownColumn { name, known } => names::unknown_column(span, name, "", known),
+        SqlErrorKind::AmbiguousColumn { name } => names::ambiguous_column(span, name),
         SqlErrorKind::UnknownTable { name, known } => {
-            names::unknown_view(place, name, known, is_later_step(name))
+            names::unknown_view(span, name, known, is_later_step(name))
         }
-        SqlErrorKind::UnknownFunction { name, known } => {
-            names::unknown_function(place, name, known)
-        }
-        SqlErrorKind::UnknownParameter { name } => names::unknown_sql_parameter(place, name),
-        SqlErrorKind::Type => types::type_mismatch(place, &error.message, help),
-        SqlErrorKind::Value { text, ty } => types::unreadable_literal(place, text, ty),
-        SqlErrorKind::DoubleQuotedString { text } => names::double_quoted_string(place, text),
-        SqlErrorKind::NotAllowed => types::sql_not_allowed(place, &error.message, help),
-        SqlErrorKind::Other => types::sql_other(place, &error.message, help),
+        SqlErrorKind::UnknownFunction { name, known } => names::unknown_function(span, name, known),
+        SqlErrorKind::UnknownParameter { name } => names::unknown_sql_parameter(span, name),
+        SqlErrorKind::Type => types::type_mismatch(span, &error.message, help),
+        SqlErrorKind::Value { text, ty } => types::unreadable_literal(span, text, ty),
+        SqlErrorKind::DoubleQuotedString { text } => names::double_quoted_string(span, text),
+        SqlErrorKind::NotAllowed => types::sql_not_allowed(span, &error.message, help),
+        SqlErrorKind::Other => types::sql_other(span, &error.message, help),
     }
 }

@@ -15,11 +15,11 @@ pub(super) fn check(ctx: &CheckContext<'_>, step: &StepUse, kind: &NodeKind) {
         return;
     }
 
-    let place = ctx.place(resources.range);
+    let span = ctx.span(resources.range);
     if matches!(kind, NodeKind::Query(_)) {
-        ctx.emit(unused_executors(place, step.view()));
+        ctx.emit(unused_executors(span, step.view()));
     } else {
         let help = "`executors=` applies only to a `select`; give this step more cores with `cpu=`";
-        ctx.emit(misplaced_tag(place, "executors=", help));
+        ctx.emit(misplaced_tag(span, "executors=", help));
     }
 }

@@ -17,10 +17,11 @@ use runi_model::diagnostics::names::{
 use runi_model::diagnostics::privacy::golden_leak;
 use runi_model::diagnostics::syntax::{not_a_check, unchecked_condition};
 use runi_model::ir::{
-    AlertNode, AssertNode, GoldenNode, METRICS, NodeId, QualityNode, Route, SyntheticNode, scheme,
+    AlertNode, AssertNode, GoldenNode, METRICS, NodeId, QualityNode, RowRoute, SyntheticNode,
+    scheme,
 };
 use runi_model::schema::Schema;
-use runi_model::sql::{Bindings, SqlErrorKind};
+use runi_model::sql::{SqlBindings, SqlErrorKind};
 use runi_model::types::DataType;
 use std::collections::BTreeSet;
 
@@ -70,7 +71,7 @@ pub(crate) fn check_extras(
 
 fn report_unknown_source(checker: &ScenarioChecker<'_, '_>, name: &Spanned<String>) {
     checker.ctx.emit(unknown_view(
-        checker.ctx.place(name.range),
+        checker.ctx.span(name.range),
         &name.value,
         &checker.source_names(),
         false,
@@ -133,37 +134,32 @@ fn asserts(checker: &ScenarioChecker<'_, '_>) -> Vec<AssertNode> {
 fn alert(checker: &mut ScenarioChecker<'_, '_>, alert: &AlertTag) -> Option<AlertNode> {
     let ctx = checker.ctx;
     let environment = ctx.lookup.environment();
-    let place = ctx.place(alert.to.range);
+    let span = ctx.span(alert.to.range);
     let to = alert.to.value.as_str();
 
     let named = environment.alerts.get(to);
     if named.is_none() && !to.contains(['/', '.']) {
         let known: Vec<String> = environment.alerts.keys().cloned().collect();
-        ctx.emit(unknown_alert_target(place, to, &environment.name, &known));
+        ctx.emit(unknown_alert_target(span, to, &environment.name, &known));
         return None;
     }
 
-    let mut target = ctx.interpolate(named.map_or(to, String::as_str), &place)?;
+    let mut target = ctx.interpolate(named.map_or(to, String::as_str), &span)?;
     if !target.starts_with("http://") && !target.starts_with("https://") {
         if let Some(scheme) = scheme(&target) {
             let message = format!("alerts cannot be sent to `{scheme}://`");
             ctx.emit(bad_argument(
-                place,
+                span,
                 message,
                 "use a file path or an `https://` address",
             ));
             return None;
         }
         target = normalize_path(&target);
-        if !check_writable(
-            ctx,
-            &place,
-            &target,
-            named.is_some() || to.starts_with("${"),
-        ) {
+        if !check_writable(ctx, &span, &target, named.is_some() || to.starts_with("${")) {
             return None;
         }
-        checker.facts.alerts.push((target.clone(), place.at));
+        checker.facts.alerts.push((target.clone(), span.at));
     }
 
     Some(AlertNode {
@@ -208,36 +204,34 @@ fn golden(
         if !sources.contains(&source.value) {
             report_unknown_source(checker, &source);
         }
-        let place = ctx.place(file.range);
-        let Some(path) = ctx.interpolate(&file.value, &place).map(in_tests) else {
+        let span = ctx.span(file.range);
+        let Some(path) = ctx.interpolate(&file.value, &span).map(in_tests) else {
             continue;
         };
         reads.push((
             checker.facts.goldens.len(),
             normalize_path(&path),
-            place.at.clone(),
+            span.at.clone(),
         ));
-        checker.require(RequirementKind::GoldenInput, path.clone(), place);
+        checker.require(RequirementKind::GoldenInput, path.clone(), span);
         inputs.push((source.value, path));
     }
 
-    let place = ctx.place(golden.output.range);
-    let output = ctx
-        .interpolate(&golden.output.value, &place)
-        .map(in_tests)?;
+    let span = ctx.span(golden.output.range);
+    let output = ctx.interpolate(&golden.output.value, &span).map(in_tests)?;
     let position = checker.facts.goldens.len();
     checker
         .facts
         .goldens
-        .push((normalize_path(&output), place.at.clone()));
-    checker.require(RequirementKind::Golden, output.clone(), place);
+        .push((normalize_path(&output), span.at.clone()));
+    checker.require(RequirementKind::Golden, output.clone(), span);
 
     let sink = match golden.args.named("sink") {
         Some(sink) => {
             let name = sink.value.as_str();
             let known = sinks.names();
             if name != "invalid" && name != METRICS && !known.iter().any(|known| known == name) {
-                ctx.emit(unknown_sink(ctx.place(sink.range), name, &known));
+                ctx.emit(unknown_sink(ctx.span(sink.range), name, &known));
             }
             name.to_owned()
         }
@@ -245,7 +239,7 @@ fn golden(
             let first = sinks.sinks.iter().find(|sink| {
                 sink.node
                     .as_ref()
-                    .is_none_or(|node| node.route != Route::Invalid)
+                    .is_none_or(|node| node.route != RowRoute::Invalid)
             });
             first.map_or_else(|| "invalid".to_owned(), |sink| sink.name.clone())
         }
@@ -262,12 +256,12 @@ fn golden(
     let before_span = golden
         .args
         .named("before")
-        .map(|value| ctx.place(value.range));
+        .map(|value| ctx.span(value.range));
     reads.extend(
         before
             .as_ref()
             .zip(before_span)
-            .map(|(path, place)| (position, normalize_path(path), place.at)),
+            .map(|(path, span)| (position, normalize_path(path), span.at)),
     );
     checker.facts.golden_reads.extend(reads);
 
@@ -327,10 +321,10 @@ fn check_golden_leak(
         columns.into_iter().cloned().collect()
     };
 
-    let place = checker.ctx.place(golden.range);
+    let span = checker.ctx.span(golden.range);
     let real = columns_of(&|source| !inputs.iter().any(|(name, _)| name == source));
     if !real.is_empty() {
-        checker.ctx.emit(golden_leak(place, sink, &real));
+        checker.ctx.emit(golden_leak(span, sink, &real));
         return;
     }
 
@@ -355,7 +349,7 @@ fn check_golden_leak(
             let file = EndpointFacts::new(
                 path.clone(),
                 location.format.record_format(),
-                place.at.clone(),
+                span.at.clone(),
             );
             checker.facts.golden_inputs.push(GoldenInput {
                 is_before: false,
@@ -425,7 +419,7 @@ fn check_examples(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
                 }
                 Some(_) => {}
                 None => checker.ctx.emit(unknown_sink(
-                    checker.ctx.place(name.range),
+                    checker.ctx.span(name.range),
                     &name.value,
                     &sinks.names(),
                 )),
@@ -442,7 +436,7 @@ fn check_table_header(checker: &ScenarioChecker<'_, '_>, table: &ExampleTable, k
     {
         let view = table.name.as_ref().map_or("", |name| name.value.as_str());
         checker.ctx.emit(unknown_column(
-            checker.ctx.place(column.range),
+            checker.ctx.span(column.range),
             &column.value,
             view,
             known,
@@ -461,13 +455,13 @@ fn check_prose(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
             .partition(|code| is_then && is_condition(checker, code.value.trim()));
         conditions
             .iter()
-            .for_each(|code| ctx.emit(not_a_check(ctx.place(code.range))));
+            .for_each(|code| ctx.emit(not_a_check(ctx.span(code.range))));
         if is_then
             && !line.checked
             && conditions.is_empty()
             && let Some(condition) = condition_in_prose(checker, &line.text)
         {
-            ctx.emit(unchecked_condition(ctx.place(line.range), &condition));
+            ctx.emit(unchecked_condition(ctx.span(line.range), &condition));
         }
         names
             .iter()
@@ -505,7 +499,7 @@ fn check_name(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, code: &Sp
         known.extend(ctx.lookup.contract_names());
         known.sort();
         known.dedup();
-        ctx.emit(unknown_view(ctx.place(code.range), name, &known, false));
+        ctx.emit(unknown_view(ctx.span(code.range), name, &known, false));
     }
 }
 
@@ -564,7 +558,7 @@ fn condition_in_prose(checker: &ScenarioChecker<'_, '_>, text: &str) -> Option<S
         let typed = checker
             .ctx
             .engine
-            .expr(condition, &schema(&view.cols), &Bindings::new());
+            .expr(condition, &schema(&view.cols), &SqlBindings::new());
         typed.is_ok_and(|typed| typed.ty == DataType::Boolean && !typed.reads.is_empty())
     };
 
@@ -595,7 +589,7 @@ fn is_condition(checker: &ScenarioChecker<'_, '_>, text: &str) -> bool {
         && match checker
             .ctx
             .engine
-            .expr(text, &Schema::default(), &Bindings::new())
+            .expr(text, &Schema::default(), &SqlBindings::new())
         {
             Ok(_) => true,
             Err(errors) => errors

@@ -12,7 +12,7 @@ use super::scenario::ScenarioChecker;
 use super::sinks::{CheckedSink, check_sinks};
 use crate::ast::{FeatureFile, SinkRoute, TagArgs};
 use runi_model::document::DocumentVersion;
-use runi_model::ir::{Csv, Pipeline};
+use runi_model::ir::{CsvDialect, Pipeline};
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
 
@@ -159,13 +159,13 @@ fn endpoint_facts(
         has_own_nulls: location
             .format
             .nulls()
-            .is_some_and(|nulls| nulls != Csv::default().nulls),
+            .is_some_and(|nulls| nulls != CsvDialect::default().nulls),
         keeps_rows: endpoint.mode != SinkMode::Overwrite,
         contract: args.text("contract").map(str::to_owned),
         labeled,
         table: endpoint.table.clone(),
         previous: endpoint.previous,
-        ..EndpointFacts::new(path, location.record_format(), endpoint.place.at.clone())
+        ..EndpointFacts::new(path, location.record_format(), endpoint.span.at.clone())
     })
 }
 

@@ -10,7 +10,9 @@ use super::rows::type_rows;
 use crate::ast::StepDef;
 use runi_model::contract::OnFail;
 use runi_model::schema::Column;
-use runi_model::sql::{Binding, Bindings, Certainty, ColumnRef, Dependence, Influence};
+use runi_model::sql::{
+    ColumnRef, Dependence, Influence, LineageCertainty, SqlBinding, SqlBindings,
+};
 use runi_model::types::DataType;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +52,7 @@ pub(crate) struct ColumnFlow {
     from: Vec<(ColumnRef, Dependence)>,
     /// Columns with the same values, because a condition compares them for equality.
     equals: Vec<ColumnRef>,
-    certainty: Certainty,
+    certainty: LineageCertainty,
 }
 
 impl StepFlow {
@@ -196,7 +198,7 @@ impl ColumnFlow {
 pub(crate) struct StepArguments<'a> {
     pub(crate) input: &'a [TracedColumn],
     pub(crate) views: &'a [(String, Vec<TracedColumn>)],
-    pub(crate) bindings: &'a Bindings,
+    pub(crate) bindings: &'a SqlBindings,
 }
 
 impl<'a> StepArguments<'a> {
@@ -208,7 +210,7 @@ impl<'a> StepArguments<'a> {
                 .map(|(_, binding)| binding)
         };
         let cols = match source.view.strip_prefix('$').and_then(bound) {
-            Some(Binding::Table(view)) => self
+            Some(SqlBinding::Table(view)) => self
                 .views
                 .iter()
                 .find(|(name, _)| name == view)?
@@ -217,7 +219,7 @@ impl<'a> StepArguments<'a> {
             _ => self.input,
         };
         match source.column.strip_prefix('$').and_then(bound) {
-            Some(Binding::Column(column)) => find(cols, column),
+            Some(SqlBinding::Column(column)) => find(cols, column),
             _ => find(cols, &source.column),
         }
     }

@@ -8,10 +8,10 @@ use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::{ScenarioChecker, ScenarioView};
 use super::sinks::CheckedSink;
 use crate::ast::SinkTag;
-use runi_model::contract::{Contract, Duplicates};
+use runi_model::contract::{Contract, DuplicatePolicy};
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::changes::cannot_follow;
-use runi_model::ir::{DELETED_FIELD, NodeKind, Route, RowAction, RowsNode, SinkNode};
+use runi_model::ir::{DELETED_FIELD, NodeKind, RowAction, RowRoute, RowsNode, SinkNode};
 use runi_model::types::DataType;
 
 fn is_followed(source: &ResolvedEndpoint) -> bool {
@@ -36,7 +36,7 @@ pub(super) fn check(
     for (range, message, help) in &problems {
         checker
             .ctx
-            .emit(cannot_follow(checker.ctx.place(*range), message, help));
+            .emit(cannot_follow(checker.ctx.span(*range), message, help));
     }
     problems.is_empty()
 }
@@ -101,7 +101,7 @@ fn problems(
         let Some(node) = checked
             .node
             .as_ref()
-            .filter(|node| node.route != Route::Invalid)
+            .filter(|node| node.route != RowRoute::Invalid)
         else {
             continue;
         };
@@ -244,7 +244,7 @@ fn sink_problem(
             format!("write to a table, with `mode=merge, delete=\"{DELETED_FIELD}\"`"),
         )
     } else if let Some(key) =
-        key.filter(|key| key.duplicates != Duplicates::KeepLast || key.order.is_some())
+        key.filter(|key| key.duplicates != DuplicatePolicy::KeepLast || key.order.is_some())
     {
         let help = format!(
             "write `@key({}, duplicates=keep_last)` in the contract of the sink, without `order=`",

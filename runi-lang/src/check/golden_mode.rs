@@ -6,9 +6,11 @@ use super::location::normalize_path;
 use super::scenario::ScenarioChecker;
 use super::sinks::CheckedSinks;
 use crate::ast::{ArgValue, GoldenTag, Spanned};
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::{bad_argument, unknown_column};
-use runi_model::ir::{Format, GoldenMode, Location, Route, SinkColumn, SinkNode, Tolerance};
+use runi_model::ir::{
+    DataLocation, GoldenMode, RowRoute, SinkColumn, SinkNode, StorageFormat, Tolerance,
+};
 use runi_model::types::DataType;
 use std::collections::BTreeSet;
 
@@ -20,7 +22,7 @@ fn data_sink<'s>(sinks: &'s CheckedSinks, name: &str) -> Option<&'s SinkNode> {
         .find(|sink| sink.name == name)?
         .node
         .as_ref()
-        .filter(|node| node.route != Route::Invalid)
+        .filter(|node| node.route != RowRoute::Invalid)
 }
 
 /// Whether the golden is of the quarantine or of the metrics. Only the test knows their columns.
@@ -57,7 +59,7 @@ pub(super) fn mode(
     let known: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
 
     let span_of = |name: &str| {
-        ctx.place(
+        ctx.span(
             golden
                 .args
                 .named(name)
@@ -79,7 +81,7 @@ pub(super) fn mode(
             .iter()
             .filter(|name| !known.is_empty() && !known.contains(name))
         {
-            ctx.emit(unknown_column(ctx.place(value.range), name, sink, &known));
+            ctx.emit(unknown_column(ctx.span(value.range), name, sink, &known));
         }
         names
     };
@@ -143,7 +145,7 @@ pub(super) fn mode(
             &mut mode,
             value.value.as_str(),
             (sink, columns),
-            &ctx.place(value.range),
+            &ctx.span(value.range),
         );
     }
 
@@ -156,11 +158,11 @@ fn add_tolerances(
     mode: &mut GoldenMode,
     text: &str,
     sink: (&str, &[SinkColumn]),
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     let (sink, columns) = sink;
     let reject =
-        |message: String, help: &str| checker.ctx.emit(bad_argument(place.clone(), message, help));
+        |message: String, help: &str| checker.ctx.emit(bad_argument(span.clone(), message, help));
 
     let mut seen = BTreeSet::new();
     for item in text.split(',') {
@@ -191,7 +193,7 @@ fn add_tolerances(
             let known: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
             return checker
                 .ctx
-                .emit(unknown_column(place.clone(), name, sink, &known));
+                .emit(unknown_column(span.clone(), name, sink, &known));
         }
 
         let fits = |column: &&SinkColumn| {
@@ -238,8 +240,8 @@ pub(super) fn before(
 ) -> Option<String> {
     let ctx = checker.ctx;
     let value = setting(checker, golden, "before")?;
-    let place = ctx.place(value.range);
-    let path = in_tests(ctx.interpolate(value.value.as_str(), &place)?);
+    let span = ctx.span(value.range);
+    let path = in_tests(ctx.interpolate(value.value.as_str(), &span)?);
 
     let node = data_sink(sinks, sink);
     let mut sources = checker.scenario.sources.iter();
@@ -249,20 +251,20 @@ pub(super) fn before(
     if is_of_run(sinks, sink) || node.is_some_and(|node| !node.mode.keeps_rows() && !is_read) {
         let help = "remove `before=`, or write `sink=` with a table that has `mode=append`, `replace`, `merge` or `history`";
         ctx.emit(bad_argument(
-            place,
+            span,
             format!("`{sink}` does not depend on the rows that it had before"),
             help,
         ));
         return None;
     }
 
-    checker.require(RequirementKind::GoldenInput, path.clone(), place.clone());
+    checker.require(RequirementKind::GoldenInput, path.clone(), span.clone());
     // The rows of the file stay in the table and reach the golden, so none of them may be real.
-    let format =
-        Location::from_path(path.clone()).map_or_else(Format::json, |location| location.format);
+    let format = DataLocation::from_path(path.clone())
+        .map_or_else(StorageFormat::json, |location| location.format);
     checker.facts.golden_inputs.push(GoldenInput {
         is_before: true,
-        file: EndpointFacts::new(normalize_path(&path), format.record_format(), place.at),
+        file: EndpointFacts::new(normalize_path(&path), format.record_format(), span.at),
         sink: sink.to_owned(),
         output: golden.output.value.clone(),
         columns: node?

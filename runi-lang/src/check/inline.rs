@@ -14,7 +14,7 @@ use crate::ast::{SpannedSql, StepDef};
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{NodeId, NodeKind, QueryNode, RowAction};
-use runi_model::sql::{Bindings, cast_sql, quote_name};
+use runi_model::sql::{SqlBindings, cast_sql, quote_name};
 use runi_model::types::DataType;
 use std::sync::Arc;
 
@@ -178,7 +178,7 @@ impl<'w> ScenarioChecker<'w, '_> {
         self.add_node(
             name,
             visible,
-            actions_node(input, Bindings::new(), actions),
+            actions_node(input, SqlBindings::new(), actions),
             TextRange::empty(offset.into()),
         )
     }

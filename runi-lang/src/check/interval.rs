@@ -7,14 +7,14 @@ use super::scenario::ScenarioChecker;
 use super::since::SinceArgument;
 use crate::ast::ScenarioDef;
 use crate::ast::SpannedSql;
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::connector_argument;
 use runi_model::diagnostics::sinks::{
     local_day, overwritten_interval, overwritten_rows, shared_by_intervals,
 };
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::schema::Column;
-use runi_model::sql::{Binding, Bindings, token_form};
+use runi_model::sql::{SqlBinding, SqlBindings, token_form};
 use runi_model::types::DataType;
 
 /// The variables of an interval.
@@ -39,7 +39,7 @@ pub(crate) fn of_any_interval(path: &str) -> String {
 pub(crate) fn check_kept_rows(
     checker: &ScenarioChecker<'_, '_>,
     endpoint: &ResolvedEndpoint,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     // A new file can have a whole day, but new rows are only a part of it.
     let has_new_rows = checker
@@ -76,11 +76,11 @@ pub(crate) fn check_kept_rows(
 
     match &checker.scenario.interval {
         Some(unit) if replaces && of_any_interval(&location.path) == location.path => {
-            checker.ctx.emit(overwritten_interval(place.clone(), unit.value.as_str(), &location.path));
+            checker.ctx.emit(overwritten_interval(span.clone(), unit.value.as_str(), &location.path));
         }
-        None if has_since && replaces && !is_complete => checker.ctx.emit(overwritten_rows(place.clone(), &location.path)),
+        None if has_since && replaces && !is_complete => checker.ctx.emit(overwritten_rows(span.clone(), &location.path)),
         None if has_since && keeps_rows && !location.format.is_table() => checker.ctx.emit(connector_argument(
-            place.clone(),
+            span.clone(),
             "a source has `since=`, and only a table can store what has been read together with its rows",
             "write the rows to a table, such as `type=delta`",
         )),
@@ -94,7 +94,7 @@ pub(crate) fn check_replaced(
     endpoint: &ResolvedEndpoint,
     by: &[String],
     cols: &[TracedColumn],
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     let (Some(unit), Some(location)) = (
         checker.scenario.interval.as_ref().map(|unit| unit.value),
@@ -127,7 +127,7 @@ pub(crate) fn check_replaced(
     {
         checker
             .ctx
-            .emit(shared_by_intervals(place.clone(), unit.as_str(), by));
+            .emit(shared_by_intervals(span.clone(), unit.as_str(), by));
     }
 }
 
@@ -136,7 +136,7 @@ pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &Resolve
     if endpoint.since.is_some() && !endpoint.is_stream && checker.scenario.interval.is_some() {
         let message = "`since=` cannot be combined with `@interval`: a day that runs again has to read its rows again";
         checker.ctx.emit(connector_argument(
-            endpoint.place.clone(),
+            endpoint.span.clone(),
             message,
             "choose the rows with `$start` and `$end`, or the files with `${start}` in the path; or remove `@interval`",
         ));
@@ -148,13 +148,13 @@ pub(crate) fn check_zones<'c>(
     ctx: &CheckContext<'_>,
     sql: &SpannedSql,
     columns: impl Iterator<Item = &'c Column>,
-    bindings: &Bindings,
+    bindings: &SqlBindings,
 ) {
     if !bindings.iter().any(|(name, value)| {
         BOUNDS.contains(&name.as_str())
             && matches!(
                 value,
-                Binding::Value {
+                SqlBinding::Value {
                     ty: DataType::Date,
                     ..
                 }
@@ -184,7 +184,7 @@ pub(crate) fn check_zones<'c>(
             }
             _ => None,
         })?;
-        Some(local_day(ctx.place(sql.range), name, zone, bound))
+        Some(local_day(ctx.span(sql.range), name, zone, bound))
     });
     warning.into_iter().for_each(|warning| ctx.emit(warning));
 }

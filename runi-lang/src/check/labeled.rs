@@ -12,7 +12,7 @@ use super::sinks::CheckedSink;
 use globset::GlobSet;
 use runi_model::contract::{Contract, Field};
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents};
-use runi_model::ir::{RecordFormat, path_in_place};
+use runi_model::ir::{RecordFormat, path_in_location};
 use runi_model::sql::MaskSet;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,7 +120,7 @@ impl<'f> LabeledSinks<'f> {
             let copies = links
                 .locations()
                 .iter()
-                .map(|place| path_in_place(place, sink.facts.files()));
+                .map(|span| path_in_location(span, sink.facts.files()));
             for path in copies
                 .chain([sink.facts.files().to_owned()])
                 .map(|path| links.resolve(&path))

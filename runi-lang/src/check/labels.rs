@@ -2,7 +2,7 @@
 
 use super::ContractEntry;
 use runi_model::contract::{Classification, Contract, Field};
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::sql::ColumnRef;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +64,7 @@ pub(crate) struct SensitiveField {
     pub(crate) name: String,
     /// The source that has it, or the step with this contract.
     pub(crate) view: String,
-    pub(crate) place: Place,
+    pub(crate) span: DiagnosticSpan,
     /// Never empty; sorted.
     pub(crate) labels: Vec<PrivacyLabel>,
 }
@@ -119,7 +119,7 @@ impl SensitiveField {
 /// A stage on the way of a sensitive value, from a contract's field to a sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TrailStage {
-    pub(crate) place: Place,
+    pub(crate) span: DiagnosticSpan,
     /// What happens here, for a diagnostic.
     pub(crate) description: String,
     /// A name for the value here, such as `orders.email`.
@@ -145,9 +145,9 @@ impl SensitiveInfluence {
     pub(crate) fn stages(&self, label: &PrivacyLabel) -> Vec<TrailStage> {
         let trail = std::iter::successors(self.trail.as_deref(), |trail| trail.previous.as_deref());
         let mut stages: Vec<TrailStage> = trail.map(|trail| trail.stage.clone()).collect();
-        let SensitiveField { name, place, .. } = &*self.field;
+        let SensitiveField { name, span, .. } = &*self.field;
         stages.push(TrailStage {
-            place: place.clone(),
+            span: span.clone(),
             description: format!("`{name}` is `{label}`"),
             name: name.clone(),
         });
@@ -187,7 +187,7 @@ impl PrivacyLabels {
             return Self::default();
         }
         let name = format!("{}.{}", contract.name, field.name);
-        let place = Place::item(
+        let span = DiagnosticSpan::item(
             &*entry.path,
             format!("{}/field/{}", contract.name, field.name),
         );
@@ -195,7 +195,7 @@ impl PrivacyLabels {
         let field = Arc::new(SensitiveField {
             name,
             view: view.to_owned(),
-            place,
+            span,
             labels,
         });
         Self {
@@ -211,7 +211,7 @@ impl PrivacyLabels {
         let field = SensitiveField {
             name: source.column.clone(),
             view: source.view.clone(),
-            place: Place::file(""),
+            span: DiagnosticSpan::file(""),
             labels,
         };
         Self {
@@ -349,10 +349,10 @@ impl PrivacyLabels {
     }
 
     /// Adds a stage to the way of every field.
-    pub(crate) fn add_stage(&mut self, place: &Place, description: &str, name: &str) {
+    pub(crate) fn add_stage(&mut self, span: &DiagnosticSpan, description: &str, name: &str) {
         for influencer in self.fields.values_mut() {
             let stage = TrailStage {
-                place: place.clone(),
+                span: span.clone(),
                 description: description.to_owned(),
                 name: name.to_owned(),
             };

@@ -8,8 +8,8 @@ use super::labels::{
     FieldPresence, PrivacyLabel, PrivacyLabels, SensitiveInfluence, UnprotectedField, accepts,
 };
 use runi_model::contract::Mask;
-use runi_model::diagnostic::{Diagnostic, Place};
-use runi_model::diagnostics::privacy::{Leak, MaskProblem, sensitive_leak};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
+use runi_model::diagnostics::privacy::{MaskProblem, PrivacyLeak, sensitive_leak};
 use runi_model::diagnostics::quoted_list;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,12 +58,12 @@ pub(crate) struct ShownPresence {
 
 /// Reports sensitive values that would leave unmasked. A column that may be null also shows its presence, which only `@mask(null)` hides.
 ///
-/// `place` is the sink, and `target` names its data in messages.
+/// `span` is the sink, and `target` names its data in messages.
 pub(crate) fn check_leaks(
     ctx: &CheckContext<'_>,
     cols: &[TracedColumn],
     entry: Option<&ContractEntry>,
-    place: &Place,
+    span: &DiagnosticSpan,
     target: &str,
 ) -> ShownCells {
     let mut shown = ShownCells::default();
@@ -145,7 +145,7 @@ pub(crate) fn check_leaks(
         let Some((influencer, label, why)) = rejected else {
             continue;
         };
-        let found = leak(col, (influencer, label), why, problem, entry, place, target);
+        let found = leak(col, (influencer, label), why, problem, entry, span, target);
         if label.is_own() {
             ctx.emit(found);
         } else if dataset_leak.is_none() {
@@ -207,7 +207,7 @@ fn leak(
     why: String,
     mask: MaskProblem<'_>,
     entry: Option<&ContractEntry>,
-    place: &Place,
+    span: &DiagnosticSpan,
     target: &str,
 ) -> Diagnostic {
     let column = &col.column.name;
@@ -219,8 +219,8 @@ fn leak(
         .collect();
 
     sensitive_leak(
-        place.clone(),
-        Leak {
+        span.clone(),
+        PrivacyLeak {
             column,
             label: &label.to_string(),
             contract: entry.map(|entry| {
@@ -238,7 +238,7 @@ fn leak(
             summary: names.join(" → "),
             path: stages
                 .iter()
-                .map(|stage| (stage.place.clone(), stage.description.clone()))
+                .map(|stage| (stage.span.clone(), stage.description.clone()))
                 .collect(),
             reason: why,
             is_result: !col.masks_for(&influencer.field).contains(&Mask::Hash),

@@ -14,11 +14,11 @@ use crate::workspace::files::leaves_workspace;
 use crate::workspace::manifest::WorkspaceVariable;
 use crate::workspace::{EndpointOverride, Environment};
 use arguments::EndpointArguments;
-use runi_model::diagnostic::{Place, TextRange};
+use runi_model::diagnostic::{DiagnosticSpan, TextRange};
 use runi_model::diagnostics::nearest;
 use runi_model::diagnostics::workspace::{path_outside, path_reserved};
 use runi_model::glob::MAX_PATH;
-use runi_model::ir::{Brokers, ConnectorType, Location, POSTGRES, System, scheme};
+use runi_model::ir::{ConnectorType, DataLocation, DatabaseSystem, KafkaUrl, POSTGRES, scheme};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ impl EndpointKind {
                 // Files are always replaced as a whole.
                 "mode" | "by" | "delete" => !is_file,
                 "partition" => {
-                    !is_file && new_type != POSTGRES && System::parse(new_type).is_none()
+                    !is_file && new_type != POSTGRES && DatabaseSystem::parse(new_type).is_none()
                 }
                 _ => false,
             },
@@ -137,8 +137,8 @@ pub(super) fn written_path(
     match (value("path"), value("table"), value("connection")) {
         (Some(path), None, _) => Some(normalize_path(&path)),
         (Some(path), Some(table), None) => Some(
-            Location::in_file(
-                System::parse(&value("type")?)?,
+            DataLocation::in_file(
+                DatabaseSystem::parse(&value("type")?)?,
                 &normalize_path(&path),
                 &table,
             )?
@@ -147,10 +147,10 @@ pub(super) fn written_path(
         (None, Some(table), None) => Some(table_path(vars, &table)),
         (None, Some(table), Some(connection)) => {
             let url = &environment.connections.get(&connection)?.url;
-            Location::in_database(url, &connection, &table).map(|location| location.path)
+            DataLocation::in_database(url, &connection, &table).map(|location| location.path)
         }
         (None, None, Some(connection)) => {
-            Brokers::parse(&environment.connections.get(&connection)?.url)?
+            KafkaUrl::parse(&environment.connections.get(&connection)?.url)?
                 .address(&value("topic")?)
         }
         _ => None,
@@ -195,7 +195,7 @@ fn path_of_all_days(
 #[derive(Debug, Clone)]
 struct EndpointArgument {
     text: String,
-    place: Place,
+    span: DiagnosticSpan,
     /// Whether the environment sets it: with a rebinding, or with a variable at the beginning.
     is_from_environment: bool,
 }
@@ -224,7 +224,7 @@ impl SinkMode {
 #[derive(Debug, Clone)]
 pub(crate) struct ResolvedEndpoint {
     /// `None` after an error.
-    pub(crate) location: Option<Location>,
+    pub(crate) location: Option<DataLocation>,
     /// For a sink.
     pub(crate) mode: SinkMode,
     /// For a sink, the names in `partition=`.
@@ -250,7 +250,7 @@ pub(crate) struct ResolvedEndpoint {
     /// The `table=` argument, such as `silver.trades`.
     pub(crate) table: Option<String>,
     /// Where the path is written.
-    pub(crate) place: Place,
+    pub(crate) span: DiagnosticSpan,
 }
 
 impl ResolvedEndpoint {
@@ -280,13 +280,13 @@ pub(crate) fn resolve_endpoint(
     args: &TagArgs,
     tag: TextRange,
 ) -> ResolvedEndpoint {
-    let tag = ctx.place(tag);
+    let tag = ctx.span(tag);
     let written = written_arguments(ctx.lookup.environment(), kind, slug, name, args);
     let of_all_days = path_of_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
 
     let argument = |(text, range): (&str, Option<TextRange>)| EndpointArgument {
         text: text.to_owned(),
-        place: range.map_or_else(|| tag.clone(), |range| ctx.place(range)),
+        span: range.map_or_else(|| tag.clone(), |range| ctx.span(range)),
         is_from_environment: range.is_none() || text.starts_with("${"),
     };
     let mut values: BTreeMap<String, EndpointArgument> = written
@@ -297,7 +297,7 @@ pub(crate) fn resolve_endpoint(
 
     let mut is_valid = true;
     for value in values.values_mut() {
-        match ctx.interpolate(&value.text, &value.place) {
+        match ctx.interpolate(&value.text, &value.span) {
             Some(text) => value.text = text,
             None => is_valid = false,
         }
@@ -346,10 +346,10 @@ pub(crate) fn resolve_endpoint(
     let EndpointArguments {
         values, is_valid, ..
     } = arguments;
-    let place = values
+    let span = values
         .get("path")
         .or_else(|| values.get("table"))
-        .map_or_else(|| tag.clone(), |value| value.place.clone());
+        .map_or_else(|| tag.clone(), |value| value.span.clone());
     let table = values
         .get("table")
         .map(|value| value.text.clone())
@@ -371,7 +371,7 @@ pub(crate) fn resolve_endpoint(
         is_stream,
         of_all_days,
         table,
-        place,
+        span,
     }
 }
 
@@ -454,13 +454,13 @@ pub fn normalize_path(path: &str) -> String {
 /// hidden files. Returns whether it may be written.
 pub(crate) fn check_writable(
     ctx: &CheckContext<'_>,
-    place: &Place,
+    span: &DiagnosticSpan,
     path: &str,
     is_from_environment: bool,
 ) -> bool {
     let has_parent = path.split(['/', '\\']).any(|part| part == "..");
     if has_parent || (leaves_workspace(path) && !is_from_environment) {
-        ctx.emit(path_outside(place.clone(), path));
+        ctx.emit(path_outside(span.clone(), path));
         return false;
     }
     let is_own = matches!(
@@ -470,7 +470,7 @@ pub(crate) fn check_writable(
         .iter()
         .any(|extension| path.ends_with(extension));
     if !leaves_workspace(path) && (is_own || path.starts_with('.')) {
-        ctx.emit(path_reserved(place.clone(), path));
+        ctx.emit(path_reserved(span.clone(), path));
         return false;
     }
     true

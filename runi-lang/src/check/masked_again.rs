@@ -61,7 +61,7 @@ pub(super) fn check_previous(checker: &ScenarioChecker<'_, '_>, sinks: &[Checked
 
         if !fields.is_empty() {
             ctx.emit(previous_is_masked(
-                endpoint.place.clone(),
+                endpoint.span.clone(),
                 &view,
                 &fields.into_iter().collect::<Vec<_>>(),
             ));
@@ -99,10 +99,10 @@ pub(super) fn masked_by_others(
                     .collect();
                 found.extend(fields.into_iter().map(|(field, mask)| {
                     masked_again(
-                        source.place(file),
+                        source.span(file),
                         field,
                         mask,
-                        writer.facts.place(writer.file),
+                        writer.facts.span(writer.file),
                     )
                 }));
             }

@@ -42,7 +42,7 @@ pub fn paths(scenario: &ScenarioDef, environment: &Environment) -> ScenarioPaths
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lower::{Items, read_model};
+    use crate::lower::{FileItems, read_model};
     use crate::syntax::FileKind;
     use crate::workspace::manifest;
 
@@ -50,7 +50,8 @@ mod tests {
     fn paths_use_variables_rebindings_and_tables() {
         let text = "Feature: F\n\nScenario: Clean it\n  Given rows\n  @source(type=csv, path=\"${in}/./a.csv\", contract=Row) as a\n  @source(type=csv, path=\"data/b.csv\", contract=Row)\n  @source(type=csv, path=\"${nope}/c.csv\", contract=Row) as c\n\n  Then they are kept\n  @sink(type=delta, table=\"silver.rows\", contract=Row)\n  @sink(type=csv, path=\"out/b.csv\", contract=Row)\n";
         let manifest = "[env.dev.vars]\nin = \"data\"\nwarehouse = \"lake\"\n[env.dev.sources.\"clean-it.row\"]\npath = \"/srv/b.csv\"\n[env.dev.sinks.\"row#2\"]\ntype = \"parquet\"\npath = \"out/b.parquet\"\n";
-        let Items::Feature(feature) = read_model("features/f.dsl", FileKind::Feature, text).items
+        let FileItems::Feature(feature) =
+            read_model("features/f.dsl", FileKind::Feature, text).items
         else {
             panic!("expected a feature")
         };
@@ -64,7 +65,8 @@ mod tests {
     fn paths_can_be_addresses() {
         let text = "Feature: F\n\nScenario: Copy\n  @source(type=postgres, connection=crm, table=orders, contract=Row) as a\n  @sink(type=csv, path=\"s3://b/o.csv\", contract=Row)\n  @sink(type=delta, table=\"silver.rows\", contract=Row)\n";
         let manifest = "[env.dev.vars]\nwarehouse = \"s3://lake/prod\"\n[env.dev.connections.crm]\nurl = \"postgres://ann@db/crm\"\n";
-        let Items::Feature(feature) = read_model("features/f.dsl", FileKind::Feature, text).items
+        let FileItems::Feature(feature) =
+            read_model("features/f.dsl", FileKind::Feature, text).items
         else {
             panic!("expected a feature")
         };

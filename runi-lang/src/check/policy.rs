@@ -5,7 +5,7 @@ use super::column::TracedColumn;
 use super::conformance::field_span;
 use super::scenario::ScenarioChecker;
 use runi_model::contract::Mask;
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::nearest;
 use runi_model::diagnostics::privacy::{unmatched_category, weaker_than_policy};
 
@@ -18,7 +18,7 @@ pub(crate) fn check_policy(
     checker: &ScenarioChecker<'_, '_>,
     cols: &[TracedColumn],
     entry: &ContractEntry,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     let Some(herd) = checker.herd() else { return };
 
@@ -36,7 +36,7 @@ pub(crate) fn check_policy(
                     if required != mask.name() {
                         let declared = field_span(entry, name);
                         checker.ctx.emit(weaker_than_policy(
-                            place.clone(),
+                            span.clone(),
                             name,
                             mask.name(),
                             &herd.name,
@@ -49,7 +49,7 @@ pub(crate) fn check_policy(
                 (None, _) => {
                     if let Some(near) = nearest(category, policy.keys()) {
                         checker.ctx.emit(unmatched_category(
-                            place.clone(),
+                            span.clone(),
                             name,
                             category,
                             &herd.name,

@@ -12,7 +12,7 @@ pub(crate) fn endpoint(
     ctx: &CheckContext<'_>,
     source: &SourceTag,
 ) -> ResolvedEndpoint {
-    let place = ctx.place(source.range);
+    let span = ctx.span(source.range);
     for arg in &source.args.items {
         if let Some(name) = arg
             .name
@@ -21,7 +21,7 @@ pub(crate) fn endpoint(
         {
             let message = format!("`previous` has no argument `{}=`", name.value);
             ctx.emit(connector_argument(
-                ctx.place(name.range),
+                ctx.span(name.range),
                 message,
                 "`previous` takes type, sink, contract",
             ));
@@ -35,18 +35,14 @@ pub(crate) fn endpoint(
             "name the sink: `sink={}`",
             names.first().map_or("NAME", String::as_str)
         );
-        ctx.emit(connector_argument(
-            place.clone(),
-            "`sink=` is missing",
-            help,
-        ));
+        ctx.emit(connector_argument(span.clone(), "`sink=` is missing", help));
     }
 
     let at = wanted.and_then(|wanted| {
         let found = names.iter().position(|name| name == wanted.value.as_str());
         if found.is_none() {
             ctx.emit(unknown_sink(
-                ctx.place(wanted.range),
+                ctx.span(wanted.range),
                 wanted.value.as_str(),
                 &names,
             ));
@@ -67,7 +63,7 @@ pub(crate) fn endpoint(
         let help = expected.map_or("add the same contract to the sink".to_owned(), |expected| {
             format!("write `contract={expected}`")
         });
-        ctx.emit(connector_argument(ctx.place(contract.range), message, help));
+        ctx.emit(connector_argument(ctx.span(contract.range), message, help));
     }
 
     // The sink reports its own errors.
@@ -98,7 +94,7 @@ pub(crate) fn endpoint(
     ResolvedEndpoint {
         previous: true,
         is_stream: false,
-        place,
+        span,
         ..found.unwrap_or_else(nothing)
     }
 }

@@ -9,9 +9,9 @@ use crate::ast::{SpannedSql, StepAction, StepBody};
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::types;
-use runi_model::ir::Condition;
+use runi_model::ir::RowCondition;
 use runi_model::schema::Column;
-use runi_model::sql::{Bindings, Certainty, ColumnRef, Influence};
+use runi_model::sql::{ColumnRef, Influence, LineageCertainty, SqlBindings};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A typed `select`.
@@ -20,7 +20,7 @@ pub(crate) struct TypedSelect {
     pub(crate) cols: Vec<TracedColumn>,
     /// The views that it reads.
     pub(crate) views: Vec<String>,
-    pub(crate) then: Vec<Condition>,
+    pub(crate) then: Vec<RowCondition>,
     /// Whether the output columns are unknown.
     pub(crate) is_broken: bool,
     /// The `select` or the first condition that reads the clock.
@@ -53,7 +53,7 @@ pub(crate) fn type_select(
     views: &[(String, Vec<TracedColumn>)],
     body: &StepBody,
     sql: &SpannedSql,
-    bindings: &Bindings,
+    bindings: &SqlBindings,
     on_fail: OnFail,
     is_later_step: &dyn Fn(&str) -> bool,
 ) -> TypedSelect {
@@ -75,7 +75,7 @@ pub(crate) fn type_select(
     let mut chosen_by = PrivacyLabels::default();
     for column in typed.columns {
         if !seen.insert(column.name.clone()) {
-            ctx.emit(types::column_conflict(ctx.place(sql.range), &column.name));
+            ctx.emit(types::column_conflict(ctx.span(sql.range), &column.name));
             out.is_broken = true;
             continue;
         }
@@ -86,7 +86,7 @@ pub(crate) fn type_select(
             nullable: column.nullable,
         });
         let mut derived_from = Vec::new();
-        let mut has_unknown_origin = matches!(column.certainty, Certainty::Opaque(_));
+        let mut has_unknown_origin = matches!(column.certainty, LineageCertainty::Opaque(_));
 
         for (from, how) in &column.from {
             match find_in(views, from) {
@@ -124,7 +124,7 @@ pub(crate) fn type_select(
         }
     }
     out.choices
-        .add(ctx.place(sql.range), "this `select`", chosen_by);
+        .add(ctx.span(sql.range), "this `select`", chosen_by);
 
     out.views = typed.views;
     out.then = body.then.iter().map(condition).collect();

@@ -8,8 +8,8 @@ use super::labeled::WorkspaceScenarios;
 use super::labels::PrivacyLabels;
 use super::scenario::ScenarioView;
 use crate::ast::{SourceTag, Spanned, StepUse};
-use runi_model::contract::Release;
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::contract::PrivacyRelease;
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::privacy::{
     ambiguous_release, release_ended, release_ends_soon, release_without_effect,
 };
@@ -23,7 +23,7 @@ const MARK: &str = "\0";
 /// Marks the columns with released fields that a step can read. After the step was typed, the marks tell what it has computed from them.
 pub(super) fn mark(step: &StepUse, views: &mut [ScenarioView]) {
     for (at, col) in views.iter_mut().flat_map(|view| &mut view.cols).enumerate() {
-        for Release { field, .. } in step.releases.iter().map(|release| &release.value) {
+        for PrivacyRelease { field, .. } in step.releases.iter().map(|release| &release.value) {
             if [&col.value, col.presence()]
                 .into_iter()
                 .flat_map(PrivacyLabels::iter)
@@ -58,7 +58,7 @@ pub(super) fn apply(
     inherited: &RowChoices,
 ) {
     for Spanned {
-        value: Release { field, .. },
+        value: PrivacyRelease { field, .. },
         range,
     } in &step.releases
     {
@@ -69,7 +69,7 @@ pub(super) fn apply(
             .cloned()
             .collect();
         if called.len() > 1 {
-            ctx.emit(ambiguous_release(ctx.place(*range), field, &called));
+            ctx.emit(ambiguous_release(ctx.span(*range), field, &called));
             continue;
         }
 
@@ -90,7 +90,7 @@ pub(super) fn apply(
                 .map(|col| col.column.name.clone())
                 .collect();
             ctx.emit(release_without_effect(
-                ctx.place(*range),
+                ctx.span(*range),
                 step.view(),
                 field,
                 &kept,
@@ -108,13 +108,13 @@ pub(super) fn apply_to_source(
     rows: &mut RowChoices,
 ) {
     for Spanned {
-        value: Release { field, .. },
+        value: PrivacyRelease { field, .. },
         range,
     } in &source.releases
     {
         if !rows.release(field, &RowChoices::default()) {
             ctx.emit(release_without_effect(
-                ctx.place(*range),
+                ctx.span(*range),
                 name,
                 field,
                 &[],
@@ -134,13 +134,13 @@ pub(crate) fn check_ends(scenarios: &WorkspaceScenarios<'_>, now: i64) -> Vec<Di
         .iter()
         .flat_map(|(file, facts)| facts.releases.iter().map(move |facts| (*file, facts)));
     let problem = |(file, ReleaseFacts { view, release, at }): (&str, &ReleaseFacts)| {
-        let place = Place {
+        let span = DiagnosticSpan {
             path: file.to_owned(),
             at: at.clone(),
         };
         match release.until? {
-            until if until < today => Some(release_ended(place, view, release, until)),
-            until if until < soon => Some(release_ends_soon(place, view, release, until)),
+            until if until < today => Some(release_ended(span, view, release, until)),
+            until if until < soon => Some(release_ends_soon(span, view, release, until)),
             _ => None,
         }
     };

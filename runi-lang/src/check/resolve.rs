@@ -8,14 +8,14 @@ use super::flow::{StepArguments, StepFlow};
 use super::literal;
 use super::step_entry;
 use crate::ast::{FeatureFile, ParamType, ScenarioDef, StepUse};
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::{
     ambiguous_step, bad_argument, missing_parameter, step_without_domain, unknown_column,
     unknown_parameter, unknown_step, unknown_view,
 };
 use runi_model::diagnostics::{contracts, types};
 use runi_model::schema::Column;
-use runi_model::sql::{Binding, Bindings, Certainty, Influence};
+use runi_model::sql::{Influence, LineageCertainty, SqlBinding, SqlBindings};
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,7 +64,7 @@ pub(crate) fn find_definition(
         .filter(|entry| has_version(entry))
         .collect();
 
-    let place = ctx.place(step.name.range);
+    let span = ctx.span(step.name.range);
     match matching.as_slice() {
         [one] => return Some(Arc::clone(one)),
         [] if found.is_empty() => report_unknown_step(ctx, file, step, &others),
@@ -75,14 +75,14 @@ pub(crate) fn find_definition(
                 || name.clone(),
                 |version| format!("{name}@{}", version.value),
             );
-            ctx.emit(unknown_step(place, &requested, &known, &[]));
+            ctx.emit(unknown_step(span, &requested, &known, &[]));
         }
         several => {
             let candidates: Vec<String> = several
                 .iter()
                 .map(|entry| format!("`{}` in {}", entry.key.display(), entry.key.path))
                 .collect();
-            ctx.emit(ambiguous_step(place, name, &candidates));
+            ctx.emit(ambiguous_step(span, name, &candidates));
         }
     }
     None
@@ -96,7 +96,7 @@ fn report_unknown_step(
     others: &[Arc<StepEntry>],
 ) {
     let name = &step.name.value;
-    let place = ctx.place(step.name.range);
+    let span = ctx.span(step.name.range);
 
     let mut domains: BTreeSet<String> = BTreeSet::new();
     if step.domain.is_none() {
@@ -104,7 +104,7 @@ fn report_unknown_step(
         if domains.is_empty()
             && let Some(other) = others.first()
         {
-            ctx.emit(step_without_domain(place, name, &other.key.path));
+            ctx.emit(step_without_domain(span, name, &other.key.path));
             return;
         }
     }
@@ -112,7 +112,7 @@ fn report_unknown_step(
     let mut known = ctx.lookup.step_names();
     known.extend(file.steps.iter().map(|def| def.name.value.clone()));
     ctx.emit(unknown_step(
-        place,
+        span,
         name,
         &known,
         &domains.into_iter().collect::<Vec<_>>(),
@@ -124,7 +124,7 @@ pub(crate) type VisibleColumns = Vec<(String, DataType)>;
 
 /// A signature applied to the arguments of one use.
 pub(crate) struct AppliedSignature {
-    pub(crate) bindings: Bindings,
+    pub(crate) bindings: SqlBindings,
     pub(crate) cols: Vec<TracedColumn>,
     /// What chooses its rows by sensitive data.
     pub(crate) choices: RowChoices,
@@ -172,7 +172,7 @@ pub(crate) fn apply_signature(
     });
     read.iter()
         .for_each(|read| all.derive_from(read, Influence::Conditional));
-    all.certainty = less_certain(&all.certainty, &Certainty::Approximate);
+    all.certainty = less_certain(&all.certainty, &LineageCertainty::Approximate);
 
     // `body_name` is the name of the column in the body. `None` if the body does not write the column.
     let written_column = |body_name: &str, column: Column| match flow {
@@ -192,7 +192,7 @@ pub(crate) fn apply_signature(
     let mut choices = RowChoices::default();
     let chosen_by = flow.map_or_else(|| all.value.clone(), |flow| flow.rows(&passed));
     choices.add(
-        ctx.place(step.range),
+        ctx.span(step.range),
         format!("`{}`", entry.key.display()),
         chosen_by,
     );
@@ -250,7 +250,7 @@ pub(crate) fn apply_signature(
 /// The arguments of a step use, matched with the step's signature.
 #[derive(Default)]
 struct BoundArguments<'c> {
-    bindings: Bindings,
+    bindings: SqlBindings,
     /// The columns that the step can read.
     read: Vec<&'c TracedColumn>,
     visible: VisibleColumns,
@@ -268,9 +268,9 @@ fn bind_parameters<'c>(
     views: &'c [(String, Vec<TracedColumn>)],
 ) -> BoundArguments<'c> {
     let mut bound = BoundArguments::default();
-    let mut passed_columns: BTreeMap<String, Place> = BTreeMap::new();
+    let mut passed_columns: BTreeMap<String, DiagnosticSpan> = BTreeMap::new();
     for param in &entry.params {
-        let Some((text, place)) = argument(ctx, entry, step, param) else {
+        let Some((text, span)) = argument(ctx, entry, step, param) else {
             continue;
         };
 
@@ -278,27 +278,27 @@ fn bind_parameters<'c>(
             ParamType::Value(ty) => match literal::parse(&text, ty) {
                 Ok(text) => bound.bindings.push((
                     param.name.clone(),
-                    Binding::Value {
+                    SqlBinding::Value {
                         ty: ty.clone(),
                         text: Some(text),
                     },
                 )),
-                Err(why) => ctx.emit(types::bad_value(place, &text, ty, &why.to_string())),
+                Err(why) => ctx.emit(types::bad_value(span, &text, ty, &why.to_string())),
             },
             ParamType::Column(ty) => match find(input, &text) {
                 Some(col) => {
                     if !is_interchangeable(&col.column.ty, ty) {
                         ctx.emit(types::parameter_type(
-                            place.clone(),
+                            span.clone(),
                             &text,
                             &col.column.ty,
                             &param.name,
                             ty,
                         ));
                     }
-                    match passed_columns.insert(text.clone(), place.clone()) {
+                    match passed_columns.insert(text.clone(), span.clone()) {
                         // The body, which is not checked here, may assign both parameters.
-                        Some(first) => ctx.emit(types::column_passed_twice(place, &text, first)),
+                        Some(first) => ctx.emit(types::column_passed_twice(span, &text, first)),
                         None => bound.assignable.push((
                             format!("${}", param.name),
                             text.clone(),
@@ -309,23 +309,23 @@ fn bind_parameters<'c>(
                     bound.visible.push((text.clone(), ty.clone()));
                     bound
                         .bindings
-                        .push((param.name.clone(), Binding::Column(text)));
+                        .push((param.name.clone(), SqlBinding::Column(text)));
                 }
-                None => ctx.emit(unknown_column(place, &text, "", &names(input))),
+                None => ctx.emit(unknown_column(span, &text, "", &names(input))),
             },
             ParamType::Table(contract) => match views.iter().find(|(name, _)| *name == text) {
                 Some((name, cols)) => {
-                    let columns = table_columns(ctx, place, name, cols, contract, &mut bound.read);
+                    let columns = table_columns(ctx, span, name, cols, contract, &mut bound.read);
                     bound
                         .tables
                         .extend(columns.map(|columns| (name.clone(), columns)));
                     bound
                         .bindings
-                        .push((param.name.clone(), Binding::Table(text)));
+                        .push((param.name.clone(), SqlBinding::Table(text)));
                 }
                 None => {
                     let known: Vec<String> = views.iter().map(|(name, _)| name.clone()).collect();
-                    ctx.emit(unknown_view(place, &text, &known, false));
+                    ctx.emit(unknown_view(span, &text, &known, false));
                 }
             },
         }
@@ -353,7 +353,7 @@ fn bind_needs<'c>(
             }
             Some(col) => {
                 ctx.emit(types::parameter_type(
-                    ctx.place(step.range),
+                    ctx.span(step.range),
                     name,
                     &col.column.ty,
                     &step.name.value,
@@ -361,7 +361,7 @@ fn bind_needs<'c>(
                 ));
             }
             None => ctx.emit(contracts::missing_need(
-                ctx.place(step.range),
+                ctx.span(step.range),
                 &step.name.value,
                 name,
                 ty,
@@ -395,14 +395,12 @@ fn check_argument_names(ctx: &CheckContext<'_>, entry: &StepEntry, step: &StepUs
         .collect();
     for arg in &step.args.items {
         match &arg.name {
-            Some(name) if !known.contains(&name.value) => ctx.emit(unknown_parameter(
-                ctx.place(name.range),
-                &name.value,
-                &known,
-            )),
+            Some(name) if !known.contains(&name.value) => {
+                ctx.emit(unknown_parameter(ctx.span(name.range), &name.value, &known))
+            }
             Some(_) => {}
             None => ctx.emit(bad_argument(
-                ctx.place(arg.value.range),
+                ctx.span(arg.value.range),
                 format!("the argument `{}` has no name", arg.value.value.as_str()),
                 "write it as `name=value`",
             )),
@@ -416,15 +414,15 @@ fn argument(
     entry: &StepEntry,
     step: &StepUse,
     param: &ParamSig,
-) -> Option<(String, Place)> {
+) -> Option<(String, DiagnosticSpan)> {
     if let Some(value) = step.args.named(&param.name) {
-        return Some((value.value.as_str().to_owned(), ctx.place(value.range)));
+        return Some((value.value.as_str().to_owned(), ctx.span(value.range)));
     }
     if let Some(default) = &param.default {
-        return Some((unquote(default), ctx.place(step.range)));
+        return Some((unquote(default), ctx.span(step.range)));
     }
     ctx.emit(missing_parameter(
-        ctx.place(step.range),
+        ctx.span(step.range),
         &entry.key.display(),
         &param.name,
         &param.ty.to_string(),
@@ -444,13 +442,13 @@ pub(crate) fn unquote(text: &str) -> String {
 /// Checks a view that is passed as `table<Contract>`. Returns the contract's columns, because the body may read only those.
 fn table_columns<'c>(
     ctx: &CheckContext<'_>,
-    place: Place,
+    span: DiagnosticSpan,
     name: &str,
     cols: &'c [TracedColumn],
     contract: &str,
     read: &mut Vec<&'c TracedColumn>,
 ) -> Option<VisibleColumns> {
-    let entry = ctx.contract(contract, place.clone())?;
+    let entry = ctx.contract(contract, span.clone())?;
     let mut visible = VisibleColumns::new();
     for field in &entry.binding.contract.fields {
         match find(cols, &field.name) {
@@ -462,14 +460,14 @@ fn table_columns<'c>(
                 visible.push((field.name.clone(), field.ty.clone()));
             }
             Some(col) => ctx.emit(types::parameter_type(
-                place.clone(),
+                span.clone(),
                 &field.name,
                 &col.column.ty,
                 contract,
                 &field.ty,
             )),
             None => ctx.emit(unknown_column(
-                place.clone(),
+                span.clone(),
                 &field.name,
                 name,
                 &names(cols),

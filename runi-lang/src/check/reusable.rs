@@ -14,7 +14,7 @@ use runi_model::contract::OnFail;
 use runi_model::diagnostics::names::{duplicate_name, unknown_column, unknown_parameter};
 use runi_model::diagnostics::{contracts, types};
 use runi_model::schema::Column;
-use runi_model::sql::{Binding, Bindings};
+use runi_model::sql::{SqlBinding, SqlBindings};
 use runi_model::types::DataType;
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ fn check_example(ctx: &CheckContext<'_>, entry: &StepEntry, example: &ExamplesBl
 
     for arg in &example.args.items {
         let Some(name) = &arg.name else { continue };
-        let (text, place) = (arg.value.value.as_str(), ctx.place(arg.value.range));
+        let (text, span) = (arg.value.value.as_str(), ctx.span(arg.value.range));
         match entry
             .params
             .iter()
@@ -59,14 +59,14 @@ fn check_example(ctx: &CheckContext<'_>, entry: &StepEntry, example: &ExamplesBl
                     .map(|param| param.name.clone())
                     .collect();
                 ctx.emit(unknown_parameter(
-                    ctx.place(name.range),
+                    ctx.span(name.range),
                     &name.value,
                     &parameters,
                 ));
             }
             Some(ParamType::Value(ty)) => {
                 if let Err(why) = literal::parse(text, ty) {
-                    ctx.emit(types::bad_value(place, text, ty, &why.to_string()));
+                    ctx.emit(types::bad_value(span, text, ty, &why.to_string()));
                 }
             }
             Some(ParamType::Column(_)) => known.push(text.to_owned()),
@@ -79,7 +79,7 @@ fn check_example(ctx: &CheckContext<'_>, entry: &StepEntry, example: &ExamplesBl
         .filter(|column| !known.contains(&column.value))
     {
         ctx.emit(unknown_column(
-            ctx.place(column.range),
+            ctx.span(column.range),
             &column.value,
             &entry.key.display(),
             &known,
@@ -91,7 +91,7 @@ fn check_example(ctx: &CheckContext<'_>, entry: &StepEntry, example: &ExamplesBl
 pub(crate) struct StepPlaceholders {
     pub(crate) input: Vec<TracedColumn>,
     pub(crate) views: Vec<(String, Vec<TracedColumn>)>,
-    pub(crate) bindings: Bindings,
+    pub(crate) bindings: SqlBindings,
 }
 
 /// Creates placeholders for the parameters and `needs`. `nullable` is the nullability of the column parameters.
@@ -114,7 +114,7 @@ pub(crate) fn placeholders(
         let name = &param.name.value;
         if !seen.insert(name) {
             ctx.emit(duplicate_name(
-                ctx.place(param.name.range),
+                ctx.span(param.name.range),
                 "parameter",
                 name,
                 None,
@@ -129,7 +129,7 @@ pub(crate) fn placeholders(
                     literal::parse(&unquote(&default.value), ty)
                         .map_err(|why| {
                             ctx.emit(types::bad_value(
-                                ctx.place(default.range),
+                                ctx.span(default.range),
                                 &default.value,
                                 ty,
                                 &why.to_string(),
@@ -137,7 +137,7 @@ pub(crate) fn placeholders(
                         })
                         .ok()
                 });
-                Binding::Value {
+                SqlBinding::Value {
                     ty: ty.clone(),
                     text: default.or_else(|| literal::example(ty)),
                 }
@@ -149,10 +149,10 @@ pub(crate) fn placeholders(
                     ty: ty.clone(),
                     nullable,
                 }));
-                Binding::Column(column)
+                SqlBinding::Column(column)
             }
             ParamType::Table(contract) => {
-                let Some(entry) = ctx.contract(contract, ctx.place(param.ty.range)) else {
+                let Some(entry) = ctx.contract(contract, ctx.span(param.ty.range)) else {
                     is_valid = false;
                     continue;
                 };
@@ -166,7 +166,7 @@ pub(crate) fn placeholders(
                     .map(TracedColumn::new)
                     .collect();
                 placeholders.views.push((view.clone(), cols));
-                Binding::Table(view)
+                SqlBinding::Table(view)
             }
         };
 
@@ -176,7 +176,7 @@ pub(crate) fn placeholders(
     for (name, ty) in &def.needs {
         if find(&placeholders.input, &name.value).is_some() {
             ctx.emit(duplicate_name(
-                ctx.place(name.range),
+                ctx.span(name.range),
                 "column",
                 &name.value,
                 None,
@@ -198,7 +198,7 @@ pub(crate) fn placeholders(
 fn check_step(ctx: &CheckContext<'_>, def: &StepDef, entry: &StepEntry) {
     if def.body.is_empty() {
         ctx.emit(contracts::step_form(
-            ctx.place(def.name.range),
+            ctx.span(def.name.range),
             format!("the step `{}` does nothing", def.name.value),
             "add an `@do` or an `@then`",
         ));
@@ -213,7 +213,7 @@ fn check_step(ctx: &CheckContext<'_>, def: &StepDef, entry: &StepEntry) {
         Some(sql) => {
             if def.gives.is_empty() {
                 ctx.emit(contracts::step_gives(
-                    ctx.place(def.name.range),
+                    ctx.span(def.name.range),
                     format!(
                         "the step `{}` has a `select`, but declares no output columns",
                         def.name.value
@@ -243,7 +243,7 @@ fn check_step(ctx: &CheckContext<'_>, def: &StepDef, entry: &StepEntry) {
                 .filter(|col| !gives(def, &col.column.name))
             {
                 ctx.emit(contracts::step_gives(
-                    ctx.place(sql.range),
+                    ctx.span(sql.range),
                     format!(
                         "the `select` returns `{}`, which `gives` does not declare",
                         col.column.name
@@ -275,7 +275,7 @@ fn check_rows(
             StepAction::Rename(_) | StepAction::DropColumns(_) | StepAction::KeepColumns(_)
         ) {
             ctx.emit(contracts::step_form(
-                ctx.place(block.range),
+                ctx.span(block.range),
                 "a reusable step cannot rename, drop or keep columns",
                 "do it in a step of the scenario, or write a `select` with `gives`",
             ));
@@ -305,10 +305,10 @@ fn check_rows(
             .iter()
             .any(|param| is_column_parameter(param, name))
         {
-            ctx.emit(contracts::step_writes(ctx.place(*range), name));
+            ctx.emit(contracts::step_writes(ctx.span(*range), name));
         } else if !has_errors {
             // With an error, the expression probably lacks the `$` too, and the unknown column was reported.
-            ctx.emit(contracts::step_writes_bare(ctx.place(*range), name));
+            ctx.emit(contracts::step_writes_bare(ctx.span(*range), name));
         }
     }
 
@@ -329,7 +329,7 @@ fn check_rows(
             && !is_interchangeable(&col.column.ty, ty)
         {
             ctx.emit(contracts::step_gives(
-                ctx.place(*range),
+                ctx.span(*range),
                 format!(
                     "`{placeholder}` becomes `{}`, but the signature declares `{ty}`",
                     col.column.ty
@@ -354,7 +354,7 @@ fn check_gives(ctx: &CheckContext<'_>, def: &StepDef, cols: &[TracedColumn], in_
                 "the signature declares `{}`, but the body does not compute it",
                 name.value
             );
-            ctx.emit(contracts::step_gives(ctx.place(name.range), message, help));
+            ctx.emit(contracts::step_gives(ctx.span(name.range), message, help));
             continue;
         };
 
@@ -363,7 +363,7 @@ fn check_gives(ctx: &CheckContext<'_>, def: &StepDef, cols: &[TracedColumn], in_
             in_rows && (*found == DataType::Null || ctx.engine.widens(found, &ty.value));
         if !is_interchangeable(found, &ty.value) && !is_converted {
             ctx.emit(contracts::step_gives(
-                ctx.place(ty.range),
+                ctx.span(ty.range),
                 format!(
                     "the body computes `{}` as `{found}`, but the signature declares `{}`",
                     name.value, ty.value
@@ -401,7 +401,7 @@ fn check_nulls(ctx: &CheckContext<'_>, def: &StepDef, on_fail: OnFail) {
         if !def.params.iter().any(is_untyped)
             && find(&rows.cols, name).is_some_and(|col| col.column.nullable)
         {
-            ctx.emit(contracts::step_nulls(ctx.place(*range), parameter));
+            ctx.emit(contracts::step_nulls(ctx.span(*range), parameter));
         }
     }
 }

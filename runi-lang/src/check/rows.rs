@@ -16,9 +16,11 @@ use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::names::{bad_argument, unknown_column, unknown_parameter};
 use runi_model::diagnostics::{syntax, types};
-use runi_model::ir::{Condition, RowAction};
+use runi_model::ir::{RowAction, RowCondition};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Binding, Bindings, Dependence, Influence, MaskSet, TypedExpr, cast_sql};
+use runi_model::sql::{
+    Dependence, Influence, MaskSet, SqlBinding, SqlBindings, TypedExpr, cast_sql,
+};
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,9 +29,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct TypedRows {
     /// The output columns.
     pub(crate) cols: Vec<TracedColumn>,
-    pub(crate) when: Vec<Condition>,
+    pub(crate) when: Vec<RowCondition>,
     pub(crate) actions: Vec<RowAction>,
-    pub(crate) then: Vec<Condition>,
+    pub(crate) then: Vec<RowCondition>,
     /// Whether the output columns are unknown.
     pub(crate) is_broken: bool,
     /// Assigned columns, with the range of the last assignment's target.
@@ -44,7 +46,7 @@ pub(crate) struct TypedRows {
 
 struct RowsChecker<'c, 'a> {
     ctx: &'c CheckContext<'a>,
-    bindings: &'c Bindings,
+    bindings: &'c SqlBindings,
     /// The first `@when`.
     guard: Option<TextRange>,
     on_fail: OnFail,
@@ -63,7 +65,7 @@ pub(crate) fn type_rows(
     ctx: &CheckContext<'_>,
     input: &[TracedColumn],
     body: &StepBody,
-    bindings: &Bindings,
+    bindings: &SqlBindings,
     on_fail: OnFail,
 ) -> TypedRows {
     let guard = body.when.first().map(|clause| clause.sql.range);
@@ -106,12 +108,12 @@ pub(crate) fn type_rows(
     checker.finish()
 }
 
-pub(crate) fn condition(clause: &TitledSql) -> Condition {
+pub(crate) fn condition(clause: &TitledSql) -> RowCondition {
     let title = clause.title.as_ref().map_or_else(
         || clause.sql.text.trim().to_owned(),
         |title| title.value.clone(),
     );
-    Condition {
+    RowCondition {
         title,
         sql: clause.sql.text.clone(),
     }
@@ -123,7 +125,7 @@ pub(crate) fn apply_then(
     ctx: &CheckContext<'_>,
     then: &[TitledSql],
     cols: &mut [TracedColumn],
-    bindings: &Bindings,
+    bindings: &SqlBindings,
     on_fail: OnFail,
     clock: &mut Option<TextRange>,
     guard: &PrivacyLabels,
@@ -147,12 +149,12 @@ pub(crate) fn apply_then(
         if on_fail == OnFail::Quarantine {
             let mut labels = labels_of_value(&typed, cols);
             labels.merge(guard);
-            choices.add(ctx.place(clause.sql.range), "a `@then`", labels);
+            choices.add(ctx.span(clause.sql.range), "a `@then`", labels);
             equate(&typed, cols);
         }
         if on_fail != OnFail::Fail {
             choices.add(
-                ctx.place(clause.sql.range),
+                ctx.span(clause.sql.range),
                 "a `@then` that can fail",
                 labels_of_failure(&typed, cols),
             );
@@ -186,7 +188,7 @@ impl RowsChecker<'_, '_> {
         labels.merge(&labels_of_failure(typed, &self.cols));
         labels.merge(&self.guard_labels);
         self.out.choices.add(
-            self.ctx.place(range),
+            self.ctx.span(range),
             format!("`{part}`, which can fail,"),
             labels,
         );
@@ -259,7 +261,7 @@ impl RowsChecker<'_, '_> {
         for column in columns {
             if find(&self.cols, &column.value).is_none() {
                 self.ctx.emit(unknown_column(
-                    self.ctx.place(column.range),
+                    self.ctx.span(column.range),
                     &column.value,
                     "",
                     &names(&self.cols),
@@ -306,10 +308,8 @@ impl RowsChecker<'_, '_> {
             .collect();
         for (_, new) in pairs {
             if !taken.insert(&new.value) {
-                self.ctx.emit(types::column_conflict(
-                    self.ctx.place(new.range),
-                    &new.value,
-                ));
+                self.ctx
+                    .emit(types::column_conflict(self.ctx.span(new.range), &new.value));
                 self.out.is_broken = true;
             }
         }
@@ -346,7 +346,7 @@ impl RowsChecker<'_, '_> {
             labels.merge(&self.guard_labels);
             self.out
                 .choices
-                .add(self.ctx.place(sql.range), clause, labels);
+                .add(self.ctx.span(sql.range), clause, labels);
 
             let proved = if drops {
                 let negated =
@@ -384,10 +384,10 @@ impl RowsChecker<'_, '_> {
         };
 
         match self.bindings.iter().find(|(name, _)| name == parameter) {
-            Some((_, Binding::Column(column))) => Some(column.clone()),
+            Some((_, SqlBinding::Column(column))) => Some(column.clone()),
             Some(_) => {
                 self.ctx.emit(bad_argument(
-                    self.ctx.place(target.range),
+                    self.ctx.span(target.range),
                     format!("`{}` is not a column", target.value),
                     "only parameters of type `column<…>` can be assigned",
                 ));
@@ -401,7 +401,7 @@ impl RowsChecker<'_, '_> {
                     .map(|(name, _)| name.clone())
                     .collect();
                 self.ctx.emit(unknown_parameter(
-                    self.ctx.place(target.range),
+                    self.ctx.span(target.range),
                     parameter,
                     &known,
                 ));
@@ -423,9 +423,9 @@ impl RowsChecker<'_, '_> {
             };
             if let Some(first) = targets.insert(name.clone(), target.range) {
                 self.ctx.emit(syntax::assigned_twice(
-                    self.ctx.place(target.range),
+                    self.ctx.span(target.range),
                     &name,
-                    self.ctx.place(first),
+                    self.ctx.span(first),
                 ));
                 continue;
             }
@@ -465,7 +465,7 @@ impl RowsChecker<'_, '_> {
 
         if ty == DataType::Null {
             self.ctx
-                .emit(types::untyped_null(self.ctx.place(sql.range), name));
+                .emit(types::untyped_null(self.ctx.span(sql.range), name));
             self.out.is_broken = true;
             self.add_unknown(name);
             return None;
@@ -474,13 +474,13 @@ impl RowsChecker<'_, '_> {
         if let (Some(old), Some(guard)) = (old, self.guard)
             && !is_interchangeable(&old.column.ty, &ty)
         {
-            let place = self.ctx.place(target.range);
+            let span = self.ctx.span(target.range);
             self.ctx.emit(types::guarded_type_change(
-                place,
+                span,
                 name,
                 &old.column.ty,
                 &ty,
-                self.ctx.place(guard),
+                self.ctx.span(guard),
             ));
             return None;
         }
@@ -522,12 +522,12 @@ impl RowsChecker<'_, '_> {
         }
 
         match self.cols.iter_mut().find(|col| col.column.name == name) {
-            Some(place) => {
+            Some(span) => {
                 if self.guard.is_none() {
                     self.nullable_in_others
                         .insert(name.to_owned(), col.column.nullable);
                 }
-                *place = col;
+                *span = col;
             }
             None => {
                 // The new column is null in the rows that `@when` does not select.
@@ -605,6 +605,6 @@ pub(crate) fn warn_if_null_passes(
         .cloned()
         .collect();
     if !nullable.is_empty() {
-        ctx.emit(types::null_passes(ctx.place(range), &nullable));
+        ctx.emit(types::null_passes(ctx.span(range), &nullable));
     }
 }

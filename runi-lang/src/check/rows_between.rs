@@ -153,7 +153,7 @@ pub(super) fn chosen_rows(
                 targets.into_iter().map(str::to_owned).collect(),
             );
             let problem = rows_chosen_by_sensitive(
-                source.place(file),
+                source.span(file),
                 &format!("the scenario that writes `{origin}`"),
                 &fields,
                 &targets,

@@ -13,14 +13,17 @@ use super::sources;
 use super::stream::StreamFacts;
 use crate::ast::{FeatureFile, NarrationWord, ScenarioDef, SourceTag, Spanned};
 use crate::workspace::Herd;
-use runi_model::contract::Release;
-use runi_model::diagnostic::{Place, TextRange};
+use runi_model::contract::PrivacyRelease;
+use runi_model::diagnostic::{DiagnosticSpan, TextRange};
 use runi_model::diagnostics::contracts;
 use runi_model::diagnostics::names::{duplicate_name, exceeds_quota, no_source, unknown_herd};
-use runi_model::ir::{Format, Location, Node, NodeId, NodeKind, Origin, Resources, SourceNode};
+use runi_model::ir::{
+    DataLocation, NodeId, NodeKind, PipelineNode, ResourceRequest, SourceNode, SourceOrigin,
+    StorageFormat,
+};
 use runi_model::name::slug;
-use runi_model::schedule::Trigger;
-use runi_model::sql::{Bindings, ColumnRef, Dependence};
+use runi_model::schedule::ScheduleTrigger;
+use runi_model::sql::{ColumnRef, Dependence, SqlBindings};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -39,7 +42,7 @@ pub(crate) struct ScenarioView {
     /// Whether its columns are unknown. Later steps are not checked against it then.
     pub(crate) is_broken: bool,
     pub(crate) node: NodeId,
-    pub(crate) place: Place,
+    pub(crate) span: DiagnosticSpan,
     pub(crate) kind: ViewKind,
 }
 
@@ -54,7 +57,7 @@ pub(crate) struct ScenarioChecker<'w, 'a> {
     pub(crate) file: &'w FeatureFile,
     pub(crate) scenario: &'w ScenarioDef,
     /// The variables of the environment that its SQL reads.
-    pub(crate) variables: Bindings,
+    pub(crate) variables: SqlBindings,
     /// Whether the nodes become a pipeline. A check needs only their kinds, and no bodies of reusable steps.
     pub(crate) builds_pipeline: bool,
     /// The sources, then the steps.
@@ -62,7 +65,7 @@ pub(crate) struct ScenarioChecker<'w, 'a> {
     /// The index in `views` of each step.
     pub(crate) step_views: Vec<usize>,
     /// The id of a node is its index.
-    pub(crate) nodes: Vec<Node>,
+    pub(crate) nodes: Vec<PipelineNode>,
     /// The data of each source.
     pub(crate) endpoints: Vec<ResolvedEndpoint>,
     pub(crate) requirements: Vec<RunRequirement>,
@@ -102,7 +105,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             follows_inputs: scenario
                 .schedule
                 .as_ref()
-                .is_some_and(|schedule| schedule.value.trigger == Trigger::Inputs),
+                .is_some_and(|schedule| schedule.value.trigger == ScheduleTrigger::Inputs),
             labels: scenario.labels.iter().map(text).collect(),
             layer: scenario.module.layer.as_ref().map(text),
             domain: scenario.module.domain.as_ref().map(text),
@@ -144,9 +147,9 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         checker
     }
 
-    pub(crate) fn origin(&self, range: TextRange) -> Origin {
+    pub(crate) fn origin(&self, range: TextRange) -> SourceOrigin {
         let offset = u32::from(range.start());
-        Origin {
+        SourceOrigin {
             path: self.ctx.path.to_owned(),
             offset,
             line: (self.line_of)(offset),
@@ -164,11 +167,11 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             .is_some_and(|herd| herd.permissions.raw_quarantine)
     }
 
-    pub(crate) fn require(&mut self, kind: RequirementKind, value: String, place: Place) {
+    pub(crate) fn require(&mut self, kind: RequirementKind, value: String, span: DiagnosticSpan) {
         self.requirements.push(RunRequirement {
             kind,
             value,
-            at: place.at,
+            at: span.at,
         });
     }
 
@@ -177,18 +180,18 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let of_plugin = endpoint
             .location
             .iter()
-            .filter_map(Location::plugin_connector)
+            .filter_map(DataLocation::plugin_connector)
             .flat_map(|connector| connector.secrets.values());
         for reference in endpoint
             .location
             .iter()
-            .filter_map(Location::encryption_key)
+            .filter_map(DataLocation::encryption_key)
             .chain(of_plugin)
         {
             self.require(
                 RequirementKind::Secret,
                 reference.clone(),
-                endpoint.place.clone(),
+                endpoint.span.clone(),
             );
         }
     }
@@ -207,7 +210,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             && self.herd().is_none()
         {
             self.ctx.emit(unknown_herd(
-                self.ctx.place(herd.range),
+                self.ctx.span(herd.range),
                 &herd.value,
                 &self.ctx.lookup.herd_names(),
             ));
@@ -228,18 +231,19 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 .as_ref()
                 .map(|own| own.value)
                 .unwrap_or_default();
-            let slices: Vec<Resources> = steps().map(|step| step.value).chain([own]).collect();
-            let cpu = Resources::divide_cpu(&slices, herd.quotas.cpu_milli);
+            let slices: Vec<ResourceRequest> =
+                steps().map(|step| step.value).chain([own]).collect();
+            let cpu = ResourceRequest::divide_cpu(&slices, herd.quotas.cpu_milli);
             for (resource, parts) in [
                 ("cpu", cpu),
                 (
                     "memory",
-                    Resources::divide_memory(&slices, herd.quotas.memory_bytes),
+                    ResourceRequest::divide_memory(&slices, herd.quotas.memory_bytes),
                 ),
             ] {
                 if parts.is_none() {
                     self.ctx.emit(exceeds_quota(
-                        self.ctx.place(last.range),
+                        self.ctx.span(last.range),
                         &herd.name,
                         resource,
                         slices.len() > 1,
@@ -251,7 +255,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         if scenario.sources.is_empty() && !(scenario.steps.is_empty() && scenario.sinks.is_empty())
         {
             self.ctx.emit(no_source(
-                self.ctx.place(scenario.name.range),
+                self.ctx.span(scenario.name.range),
                 &scenario.name.value,
             ));
         }
@@ -267,15 +271,15 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         is_broken: bool,
         kind: ViewKind,
     ) {
-        let place = self.ctx.place(range);
+        let span = self.ctx.span(range);
         let first = self
             .views
             .iter()
             .find(|view| view.name == name)
-            .map(|view| view.place.clone());
+            .map(|view| view.span.clone());
         if first.is_some() || name == "input" {
             self.ctx
-                .emit(duplicate_name(place.clone(), "view", name, first));
+                .emit(duplicate_name(span.clone(), "view", name, first));
         }
 
         self.views.push(ScenarioView {
@@ -284,7 +288,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             rows,
             is_broken,
             node: self.next_id(),
-            place,
+            span,
             kind,
         });
     }
@@ -306,7 +310,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         } else {
             Default::default()
         };
-        self.nodes.push(Node {
+        self.nodes.push(PipelineNode {
             id,
             name,
             schema,
@@ -320,7 +324,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
 
     fn source(&mut self, source: &SourceTag) {
         let name = source.view();
-        let place = self.ctx.place(source.range);
+        let span = self.ctx.span(source.range);
         // Parts of a damaged source could not be parsed: missing arguments would be follow-up errors.
         let muted = self.ctx.muted(self.ctx.path);
         let ctx = if source.damaged { &muted } else { self.ctx };
@@ -341,12 +345,12 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         }
         check_source(self, &endpoint);
 
-        let entry = source_contract(ctx, source, &name, &place);
+        let entry = source_contract(ctx, source, &name, &span);
         let mut cols = entry
             .as_ref()
-            .map(|entry| source_columns(entry, &name, &place))
+            .map(|entry| source_columns(entry, &name, &span))
             .unwrap_or_default();
-        super::topics::check_source(ctx, &endpoint, &cols, &place);
+        super::topics::check_source(ctx, &endpoint, &cols, &span);
 
         let by_nulls = endpoint
             .location
@@ -363,18 +367,18 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 .contracts
                 .push(entry.binding.contract.name.clone());
             if let Some(location) = &endpoint.location {
-                super::shape_fields::check(ctx, location, &entry.binding.contract, &place);
+                super::shape_fields::check(ctx, location, &entry.binding.contract, &span);
             }
-            rows.add_contract(ctx, entry, &cols, &place);
+            rows.add_contract(ctx, entry, &cols, &span);
             for col in cols.iter().filter(|col| by_nulls && !col.column.nullable) {
-                rows.add(place.clone(), "`nulls=` of the source", col.value.clone());
+                rows.add(span.clone(), "`nulls=` of the source", col.value.clone());
             }
             for col in endpoint
                 .location
                 .iter()
                 .flat_map(|location| sources::chosen_by_path(&location.path, &cols))
             {
-                rows.add(place.clone(), "the path of the source", col.value.clone());
+                rows.add(span.clone(), "the path of the source", col.value.clone());
             }
             release::apply_to_source(ctx, source, &name, &mut rows);
             self.quarantined.merge(&rows);
@@ -400,12 +404,12 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let location = endpoint
             .location
             .clone()
-            .unwrap_or_else(|| Location::new(String::new(), Format::parquet()));
+            .unwrap_or_else(|| DataLocation::new(String::new(), StorageFormat::parquet()));
         let kind = NodeKind::Source(SourceNode {
             location,
             contract: entry.map(|entry| entry.binding),
             only_new: matches!(endpoint.since, Some(SinceArgument::Last)),
-            since: column.map(|since| runi_model::ir::Since {
+            since: column.map(|since| runi_model::ir::IncrementalCursor {
                 column: since.name.clone(),
                 lookback: since.lookback,
             }),
@@ -427,7 +431,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             .filter(|location| !source.damaged && !endpoint.previous && location.scheme().is_none())
         {
             // The files of an interval are known when it runs. Until then, those of any interval are enough.
-            let location = Location {
+            let location = DataLocation {
                 path: of_any_interval(location.database_file().unwrap_or(&location.path)),
                 ..location.clone()
             };
@@ -437,7 +441,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 }
                 kind => kind,
             };
-            self.require(kind, location.path, endpoint.place.clone());
+            self.require(kind, location.path, endpoint.span.clone());
         }
         if !endpoint.previous {
             self.require_key(&endpoint);
@@ -451,11 +455,11 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     }
 
     /// `name` is the source or the step.
-    pub(super) fn add_releases(&mut self, name: &str, releases: &[Spanned<Release>]) {
-        let facts = |release: &Spanned<Release>| ReleaseFacts {
+    pub(super) fn add_releases(&mut self, name: &str, releases: &[Spanned<PrivacyRelease>]) {
+        let facts = |release: &Spanned<PrivacyRelease>| ReleaseFacts {
             view: name.to_owned(),
             release: release.value.clone(),
-            at: self.ctx.place(release.range).at,
+            at: self.ctx.span(release.range).at,
         };
         self.facts.releases.extend(releases.iter().map(facts));
     }
@@ -466,7 +470,7 @@ fn source_contract(
     ctx: &CheckContext<'_>,
     source: &SourceTag,
     name: &str,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) -> Option<ContractEntry> {
     let contract = source.args.named("contract");
     if contract.is_none()
@@ -476,18 +480,18 @@ fn source_contract(
             .iter()
             .any(|arg| is_misspelled(arg, "contract"))
     {
-        ctx.emit(contracts::source_without_contract(place.clone(), &name));
+        ctx.emit(contracts::source_without_contract(span.clone(), &name));
     }
     let entry = contract
-        .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.place(contract.range)));
+        .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.span(contract.range)));
     entry.filter(|_| !source.damaged)
 }
 
 /// The columns of the source `name`, each as the start of its own lineage.
-fn source_columns(entry: &ContractEntry, name: &str, place: &Place) -> Vec<TracedColumn> {
+fn source_columns(entry: &ContractEntry, name: &str, span: &DiagnosticSpan) -> Vec<TracedColumn> {
     let mut cols = sources::columns(entry, name);
     for col in &mut cols {
-        col.add_stage(&place, |column| {
+        col.add_stage(&span, |column| {
             (
                 format!("read as `{name}.{column}`"),
                 format!("{name}.{column}"),

@@ -2,20 +2,20 @@
 
 use super::ctx::CheckContext;
 use runi_model::contract::Contract;
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::nearest;
 use runi_model::diagnostics::shapes::shape_fields;
-use runi_model::ir::{Format, Layout, Location, RecordFormat};
+use runi_model::ir::{ColumnLayout, DataLocation, RecordFormat, StorageFormat};
 use runi_model::types::DataType;
 
 pub(super) fn check(
     ctx: &CheckContext<'_>,
-    location: &Location,
+    location: &DataLocation,
     contract: &Contract,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     let report =
-        |message: String, help: String| ctx.emit(shape_fields(place.clone(), message, help));
+        |message: String, help: String| ctx.emit(shape_fields(span.clone(), message, help));
     let missing = |key: &str, name: &str, ty: &str| {
         let names: Vec<String> = contract
             .fields
@@ -57,7 +57,7 @@ pub(super) fn check(
     if matches!(
         location.record_format(),
         RecordFormat::Csv { header: false, .. }
-            | RecordFormat::Shaped(Layout {
+            | RecordFormat::Shaped(ColumnLayout {
                 has_names: false,
                 ..
             })
@@ -76,7 +76,7 @@ pub(super) fn check(
         }
     }
 
-    let Format::FixedWidth(format) = &location.format else {
+    let StorageFormat::FixedWidth(format) = &location.format else {
         return;
     };
     let named: Vec<&String> = format

@@ -5,12 +5,12 @@ use super::column::{TracedColumn, find, names};
 use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::ScenarioChecker;
 use super::steps::actions_node;
-use runi_model::diagnostic::{Place, TextRange};
+use runi_model::diagnostic::{DiagnosticSpan, TextRange};
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
 use runi_model::diagnostics::sinks::{partial_rows, since_date};
 use runi_model::ir::{RowAction, SINCE};
 use runi_model::scalar::Duration;
-use runi_model::sql::{Binding, Influence, quote_name};
+use runi_model::sql::{Influence, SqlBinding, quote_name};
 use runi_model::types::DataType;
 
 /// The value of `since=`.
@@ -26,7 +26,7 @@ pub(crate) struct SinceColumn {
     pub(crate) name: String,
     /// Rows that are older than the newest one by at most this time are read again, because rows can be late.
     pub(crate) lookback: Option<Duration>,
-    pub(crate) place: Place,
+    pub(crate) span: DiagnosticSpan,
 }
 
 impl ScenarioChecker<'_, '_> {
@@ -37,7 +37,7 @@ impl ScenarioChecker<'_, '_> {
         };
         let Some(column) = find(&view.cols, &since.name) else {
             self.ctx.emit(unknown_column(
-                since.place.clone(),
+                since.span.clone(),
                 &since.name,
                 "",
                 &names(&view.cols),
@@ -78,11 +78,11 @@ impl ScenarioChecker<'_, '_> {
 
         if let Some((message, help)) = problem {
             self.ctx
-                .emit(connector_argument(since.place.clone(), message, help));
+                .emit(connector_argument(since.span.clone(), message, help));
             return;
         }
         if ty == DataType::Date && since.lookback.is_none() {
-            self.ctx.emit(since_date(since.place.clone(), &since.name));
+            self.ctx.emit(since_date(since.span.clone(), &since.name));
         }
 
         let condition = format!("${SINCE} is null or {} > ${SINCE}", quote_name(&since.name));
@@ -91,7 +91,7 @@ impl ScenarioChecker<'_, '_> {
             view.cols.clone(),
             view.node,
         );
-        let bindings = vec![(SINCE.to_owned(), Binding::Value { ty, text: None })];
+        let bindings = vec![(SINCE.to_owned(), SqlBinding::Value { ty, text: None })];
 
         let node = self.add_node(
             name,
@@ -110,13 +110,13 @@ pub(crate) fn check_sink(
     checker: &ScenarioChecker<'_, '_>,
     endpoint: &ResolvedEndpoint,
     cols: &[TracedColumn],
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     let reads_again = |source: &ResolvedEndpoint| matches!(&source.since, Some(SinceArgument::Column(column)) if column.lookback.is_some());
     if endpoint.mode == SinkMode::Append && checker.endpoints.iter().any(reads_again) {
         let message = "a source has `lookback=`, so it reads some rows again, and this sink would add them twice";
         checker.ctx.emit(connector_argument(
-            place.clone(),
+            span.clone(),
             message,
             "write `mode=merge`, which replaces rows with the same key",
         ));
@@ -139,10 +139,10 @@ pub(crate) fn check_sink(
             };
             match (endpoint.mode, source.since.as_ref()?) {
                 (SinkMode::Replace, SinceArgument::Last) => {
-                    Some(partial_rows(place.clone(), &view.name, None))
+                    Some(partial_rows(span.clone(), &view.name, None))
                 }
                 (SinkMode::Merge, _) => Some(partial_rows(
-                    place.clone(),
+                    span.clone(),
                     &view.name,
                     Some(&cols.iter().find(is_aggregate)?.column.name),
                 )),

@@ -13,10 +13,10 @@ use super::sinks::CheckedSinks;
 use super::sources::is_never_null;
 use crate::ast::SinkTag;
 use runi_model::contract::{Field, Mask};
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::contracts::bad_mask;
 use runi_model::diagnostics::sinks::{dropped_columns, null_mask_required, unsupported_by_format};
-use runi_model::ir::{ColumnLineage, Format, SinkColumn, SinkLineage, System};
+use runi_model::ir::{ColumnLineage, DatabaseSystem, SinkColumn, SinkLineage, StorageFormat};
 use runi_model::sql::{ColumnRef, MaskSet};
 use runi_model::types::{DataType, TimeUnit};
 use std::collections::BTreeMap;
@@ -64,18 +64,18 @@ pub(super) fn check_format(
     checker: &ScenarioChecker<'_, '_>,
     columns: &[SinkColumn],
     endpoint: &ResolvedEndpoint,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     let format = match endpoint.location.as_ref().map(|location| &location.format) {
-        Some(Format::Parquet { .. }) => "Parquet",
-        Some(Format::Delta) => "Delta",
-        Some(Format::Database { system, .. }) => {
+        Some(StorageFormat::Parquet { .. }) => "Parquet",
+        Some(StorageFormat::Delta) => "Delta",
+        Some(StorageFormat::Database { system, .. }) => {
             for column in columns
                 .iter()
                 .filter(|column| !has_type(*system, &column.ty))
             {
                 checker.ctx.emit(unsupported_by_format(
-                    place.clone(),
+                    span.clone(),
                     &column.name,
                     &column.ty,
                     &system.to_string(),
@@ -98,7 +98,7 @@ pub(super) fn check_format(
         };
         if !is_supported {
             checker.ctx.emit(unsupported_by_format(
-                place.clone(),
+                span.clone(),
                 &column.name,
                 &column.ty,
                 format,
@@ -108,12 +108,12 @@ pub(super) fn check_format(
 }
 
 /// Whether a column of a database can keep all values of a type.
-fn has_type(system: System, ty: &DataType) -> bool {
+fn has_type(system: DatabaseSystem, ty: &DataType) -> bool {
     match (system, ty) {
         (_, DataType::Interval | DataType::Null)
-        | (System::Sqlite, DataType::UInt64)
+        | (DatabaseSystem::Sqlite, DataType::UInt64)
         | (
-            System::MySql,
+            DatabaseSystem::MySql,
             DataType::Timestamp {
                 unit: TimeUnit::Nanosecond,
                 ..
@@ -121,18 +121,18 @@ fn has_type(system: System, ty: &DataType) -> bool {
             | DataType::Decimal { scale: 31.., .. },
         )
         | (
-            System::DuckDb,
+            DatabaseSystem::DuckDb,
             DataType::Timestamp {
                 unit: TimeUnit::Nanosecond,
                 zone: Some(_),
             },
         ) => false,
         // The others store these as JSON.
-        (System::DuckDb, DataType::List(item)) => has_type(system, item),
-        (System::DuckDb, DataType::Map(key, value)) => {
+        (DatabaseSystem::DuckDb, DataType::List(item)) => has_type(system, item),
+        (DatabaseSystem::DuckDb, DataType::Map(key, value)) => {
             has_type(system, key) && has_type(system, value)
         }
-        (System::DuckDb, DataType::Struct(parts)) => {
+        (DatabaseSystem::DuckDb, DataType::Struct(parts)) => {
             parts.iter().all(|(_, part)| has_type(system, part))
         }
         _ => true,
@@ -144,7 +144,7 @@ pub(super) fn check_masks(
     checker: &mut ScenarioChecker<'_, '_>,
     cols: &[TracedColumn],
     entry: &ContractEntry,
-    place: &Place,
+    span: &DiagnosticSpan,
     checked: &mut CheckedSinks,
 ) {
     let contract = &entry.binding.contract;
@@ -156,7 +156,7 @@ pub(super) fn check_masks(
         if *mask == Mask::Null && is_never_null(contract, &field.name) {
             let declared = field_span(entry, &field.name);
             checker.ctx.emit(null_mask_required(
-                place.clone(),
+                span.clone(),
                 &contract.name,
                 &field.name,
                 declared,
@@ -168,7 +168,7 @@ pub(super) fn check_masks(
             && let Some((ty, why)) =
                 narrower_types(checker, col).find_map(|ty| Some((ty, why_unchanged(to, ty)?)))
         {
-            let problem = bad_mask(place.clone(), mask.name(), &field.name, ty, &why);
+            let problem = bad_mask(span.clone(), mask.name(), &field.name, ty, &why);
             let declared = field_span(entry, &field.name);
             checker.ctx.emit(problem.with_secondary(
                 declared,
@@ -183,7 +183,7 @@ pub(super) fn check_masks(
             let why = "its few values can be told apart by their length";
             checker
                 .ctx
-                .emit(bad_mask(place.clone(), mask.name(), &field.name, ty, why));
+                .emit(bad_mask(span.clone(), mask.name(), &field.name, ty, why));
         }
 
         let key = match mask {
@@ -193,7 +193,7 @@ pub(super) fn check_masks(
         };
         if key.is_none() {
             let reference = key_of(checker, mask);
-            checker.require(RequirementKind::Secret, reference.clone(), place.clone());
+            checker.require(RequirementKind::Secret, reference.clone(), span.clone());
             *key = Some(reference);
         }
     }
@@ -233,7 +233,7 @@ pub(super) fn warn_about_dropped_columns(
     sink: &SinkTag,
     cols: &[TracedColumn],
     entry: &ContractEntry,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     let contract = &entry.binding.contract;
     let delete = sink.args.text("delete").and_then(|sql| {
@@ -259,7 +259,7 @@ pub(super) fn warn_about_dropped_columns(
     if !names.is_empty() {
         checker
             .ctx
-            .emit(dropped_columns(place.clone(), &contract.name, &names));
+            .emit(dropped_columns(span.clone(), &contract.name, &names));
     }
 }
 

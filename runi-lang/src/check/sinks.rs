@@ -27,13 +27,13 @@ use super::sources::{add_referenced_rows, check_references};
 use super::write_mode::{self, add_end, write_mode};
 use crate::ast::{SinkRoute, SinkTag};
 use runi_model::contract::Classification;
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::bad_argument;
 use runi_model::diagnostics::sinks::{
     otherwise_without_switch, same_target, switch_without_otherwise,
 };
 use runi_model::ir::{
-    CheckNode, Condition, NodeId, NonFiniteFloats, Route, SinkLineage, SinkNode, WriteMode,
+    CheckNode, NodeId, NonFiniteFloats, RowCondition, RowRoute, SinkLineage, SinkNode, WriteMode,
 };
 use runi_model::sql::{MaskSet, TypedExpr};
 use std::collections::{BTreeMap, BTreeSet};
@@ -254,11 +254,11 @@ fn check_then_lines(
             let mut labels = labels_of_value(&typed, &view.cols);
             labels.merge(&labels_of_failure(&typed, &view.cols));
             line.choices
-                .add(checker.ctx.place(check.sql.range), "a `Then` line", labels);
+                .add(checker.ctx.span(check.sql.range), "a `Then` line", labels);
             line.conditions.push(typed);
             checked.checks.push(CheckNode {
                 input: view.node,
-                condition: Condition {
+                condition: RowCondition {
                     title: check.title.trim().to_owned(),
                     sql: check.sql.text.clone(),
                 },
@@ -297,16 +297,16 @@ fn check_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>]) {
             (Some(last), []) => {
                 if !sinks.iter().any(|sink| sink.route == SinkRoute::All) {
                     let view = checker.views.get(at).map_or("", |view| view.name.as_str());
-                    ctx.emit(switch_without_otherwise(ctx.place(last.range), view));
+                    ctx.emit(switch_without_otherwise(ctx.span(last.range), view));
                 }
             }
             (Some(_), [_, second, ..]) => {
                 let message = "the second `otherwise` of a step never receives a row";
-                ctx.emit(otherwise_without_switch(ctx.place(second.range), message));
+                ctx.emit(otherwise_without_switch(ctx.span(second.range), message));
             }
             (None, [first, ..]) => {
                 let message = "`otherwise` needs another sink with `when` on the same step";
-                ctx.emit(otherwise_without_switch(ctx.place(first.range), message));
+                ctx.emit(otherwise_without_switch(ctx.span(first.range), message));
             }
             (Some(_), [_]) | (None, []) => {}
         }
@@ -376,17 +376,17 @@ fn check_sink(
     checked: &mut CheckedSinks,
 ) {
     let ctx = checker.ctx;
-    let place = ctx.place(sink.range);
+    let span = ctx.span(sink.range);
     let slug = &checker.facts.slug;
     let endpoint = resolve_endpoint(ctx, EndpointKind::Sink, slug, &name, &sink.args, sink.range);
     check_target(checker, &endpoint, sink, checked);
     checker.require_key(&endpoint);
 
     let is_quarantine = sink.route == SinkRoute::Invalid;
-    interval::check_kept_rows(checker, &endpoint, &place);
+    interval::check_kept_rows(checker, &endpoint, &span);
     if !is_quarantine {
         let cols = cols.as_deref().unwrap_or_default();
-        since::check_sink(checker, &endpoint, cols, &place);
+        since::check_sink(checker, &endpoint, cols, &span);
     }
 
     let entry = sink_contract(checker, sink);
@@ -405,24 +405,24 @@ fn check_sink(
             node = Some(versions);
         }
         if let Some(entry) = &entry {
-            check_sink_columns(ctx, &cols, entry, &place);
-            check_masks(checker, &cols, entry, &place, checked);
-            warn_about_dropped_columns(checker, sink, &cols, entry, &place);
-            check_policy(checker, &cols, entry, &place);
+            check_sink_columns(ctx, &cols, entry, &span);
+            check_masks(checker, &cols, entry, &span, checked);
+            warn_about_dropped_columns(checker, sink, &cols, entry, &span);
+            check_policy(checker, &cols, entry, &span);
         }
 
         let target = endpoint.target().unwrap_or(&name);
-        let cells = check_leaks(ctx, &cols, entry.as_ref(), &place, target);
+        let cells = check_leaks(ctx, &cols, entry.as_ref(), &span, target);
         if let Some(entry) = &entry {
-            rows.add_contract(ctx, entry, &cols, &place);
+            rows.add_contract(ctx, entry, &cols, &span);
             add_referenced_rows(checker, &entry.binding.contract, &mut rows);
         }
 
         mode = write_mode(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
-        interval::check_replaced(checker, &endpoint, mode.key(), &cols, &place);
+        interval::check_replaced(checker, &endpoint, mode.key(), &cols, &span);
         partition =
             write_mode::partition(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
-        add_finite_rule(&endpoint, entry.as_ref(), &cols, &place, &mut rows);
+        add_finite_rule(&endpoint, entry.as_ref(), &cols, &span, &mut rows);
 
         let contract = entry.as_ref().map(|entry| &entry.binding.contract);
         let classification = contract.and_then(|contract| contract.classification);
@@ -435,8 +435,8 @@ fn check_sink(
         record_exposure(&mut checked_sink, &cols, entry.as_ref(), cells, &rows);
 
         columns = written_columns(&cols, entry.as_ref());
-        check_format(checker, &columns, &endpoint, &place);
-        super::topics::check_sink(ctx, &endpoint, &cols, &columns, &place);
+        check_format(checker, &columns, &endpoint, &span);
+        super::topics::check_sink(ctx, &endpoint, &cols, &columns, &span);
         if checker.builds_pipeline {
             checked.lineage.push(lineage(&name, &cols, &columns));
         }
@@ -473,13 +473,13 @@ fn sink_contract(checker: &mut ScenarioChecker<'_, '_>, sink: &SinkTag) -> Optio
     if let Some(contract) = contract.filter(|_| sink.route == SinkRoute::Invalid) {
         let message = "the quarantine has a fixed schema, so its sink takes no contract";
         ctx.emit(bad_argument(
-            ctx.place(contract.range),
+            ctx.span(contract.range),
             message,
             "remove `contract=` from the sink with `on=invalid`",
         ));
     }
     let entry = contract
-        .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.place(contract.range)));
+        .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.span(contract.range)));
     if let Some(entry) = &entry {
         checker
             .facts
@@ -507,7 +507,7 @@ fn add_finite_rule(
     endpoint: &ResolvedEndpoint,
     entry: Option<&ContractEntry>,
     cols: &[TracedColumn],
-    place: &Place,
+    span: &DiagnosticSpan,
     rows: &mut RowChoices,
 ) {
     let format = endpoint.location.as_ref().map(|location| &location.format);
@@ -539,7 +539,7 @@ fn add_finite_rule(
 
         cols.iter()
             .filter(is_float)
-            .for_each(|col| rows.add(place.clone(), rule, col.value.clone()));
+            .for_each(|col| rows.add(span.clone(), rule, col.value.clone()));
     }
 }
 
@@ -583,12 +583,12 @@ fn record_exposure(
     (sink.shown, sink.presences) = (cells.columns, cells.presences);
 }
 
-fn lower_route(route: &SinkRoute) -> Route {
+fn lower_route(route: &SinkRoute) -> RowRoute {
     match route {
-        SinkRoute::All => Route::All,
-        SinkRoute::When(sql) => Route::When(sql.text.clone()),
-        SinkRoute::Otherwise => Route::Otherwise,
-        SinkRoute::Invalid => Route::Invalid,
+        SinkRoute::All => RowRoute::All,
+        SinkRoute::When(sql) => RowRoute::When(sql.text.clone()),
+        SinkRoute::Otherwise => RowRoute::Otherwise,
+        SinkRoute::Invalid => RowRoute::Invalid,
     }
 }
 
@@ -614,12 +614,12 @@ fn check_target(
             .is_some_and(|location| location.path == path)
     };
 
-    let place = checker.ctx.place(sink.range);
+    let span = checker.ctx.span(sink.range);
     let mut others = checked.sinks.iter().map(|other| &other.endpoint);
     if let Some(other) = others.find(|other| has_path(other)) {
         checker
             .ctx
-            .emit(same_target(place, path, other.place.clone(), false));
+            .emit(same_target(span, path, other.span.clone(), false));
     } else if let Some(source) = checker
         .endpoints
         .iter()
@@ -627,6 +627,6 @@ fn check_target(
     {
         checker
             .ctx
-            .emit(same_target(place, path, source.place.clone(), true));
+            .emit(same_target(span, path, source.span.clone(), true));
     }
 }

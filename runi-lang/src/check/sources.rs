@@ -8,10 +8,10 @@ use super::labels::PrivacyLabels;
 use super::scenario::{ScenarioChecker, ScenarioView};
 use crate::ast::{SinkRoute, SourceTag};
 use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::contracts;
 use runi_model::glob::is_glob;
-use runi_model::ir::{Format, Location, NodeId, NodeKind};
+use runi_model::ir::{DataLocation, NodeId, NodeKind, StorageFormat};
 use runi_model::schema::Column;
 use std::collections::BTreeSet;
 
@@ -79,7 +79,7 @@ const NO_VALUE: &[&str] = &[
 ];
 
 /// Whether `nulls=` has a text that may be the value of a cell. Where a field is null, it has this value then.
-pub(crate) fn nulls_are_values(format: &Format) -> bool {
+pub(crate) fn nulls_are_values(format: &StorageFormat) -> bool {
     let is_value = |text: &String| {
         !NO_VALUE.contains(
             &text
@@ -144,7 +144,7 @@ pub(crate) fn add_referenced_rows_to_sources(checker: &mut ScenarioChecker<'_, '
 }
 
 /// The kind of file that must exist for a source to be read.
-pub(crate) fn requirement_kind(location: &Location) -> RequirementKind {
+pub(crate) fn requirement_kind(location: &DataLocation) -> RequirementKind {
     if location.format.is_versioned() {
         RequirementKind::Directory
     } else if is_glob(&location.path) {
@@ -156,7 +156,7 @@ pub(crate) fn requirement_kind(location: &Location) -> RequirementKind {
 
 /// A source, a step or a sink with a contract.
 struct ContractUse {
-    place: Place,
+    span: DiagnosticSpan,
     name: String,
     entry: ContractEntry,
     /// The source that the rows come from, without a `select` in between: its index among the sources with a contract.
@@ -181,7 +181,7 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
     for contract_use in &uses {
         let contract = &contract_use.entry.binding.contract;
         for reference in &contract.references {
-            let rule = Place::item(
+            let rule = DiagnosticSpan::item(
                 &*contract_use.entry.path,
                 format!("{}/@references", contract.name),
             );
@@ -212,9 +212,9 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
                 ),
                 _ if !is_new() => {}
                 [] => {
-                    let place = contract_use.place.clone();
+                    let span = contract_use.span.clone();
                     ctx.emit(contracts::reference_unchecked(
-                        place,
+                        span,
                         &contract_use.name,
                         &reference.column,
                         &reference.contract,
@@ -228,7 +228,7 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
                         .map(|source| source.name.clone())
                         .collect();
                     ctx.emit(contracts::ambiguous_reference(
-                        contract_use.place.clone(),
+                        contract_use.span.clone(),
                         &reference.contract,
                         &names,
                         rule,
@@ -253,7 +253,7 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
             .filter_map(|at| sources.get(*at))
             .map(|source| source.name.as_str());
         ctx.emit(contracts::reference_cycle(
-            source.place.clone(),
+            source.span.clone(),
             &names.collect::<Vec<_>>().join(" → "),
         ));
         in_reported_cycle.extend(cycle);
@@ -271,7 +271,7 @@ fn contract_uses(
     for (source, view) in checker.scenario.sources.iter().zip(&checker.views) {
         if let Some(entry) = ctx.contract_of(&source.args) {
             uses.push(ContractUse {
-                place: ctx.place(source.range),
+                span: ctx.span(source.range),
                 name: view.name.clone(),
                 entry,
                 source: Some(sources.len()),
@@ -292,7 +292,7 @@ fn contract_uses(
             .and_then(|contract| Some((contract.range, ctx.lookup.contract(&contract.value)?)));
         if let (Some((range, entry)), Some(view)) = (entry, checker.views.get(*at)) {
             uses.push(ContractUse {
-                place: ctx.place(range),
+                span: ctx.span(range),
                 name: view.name.clone(),
                 entry,
                 source: source_of(view),
@@ -309,7 +309,7 @@ fn contract_uses(
                 .and_then(|at| checker.views.get(at))
                 .and_then(source_of);
             uses.push(ContractUse {
-                place: ctx.place(sink.range),
+                span: ctx.span(sink.range),
                 name: sink.base_name(),
                 entry,
                 source,

@@ -19,7 +19,7 @@ use runi_model::diagnostics::names::{unknown_parameter, unknown_view};
 use runi_model::diagnostics::privacy::bad_min_group;
 use runi_model::diagnostics::types;
 use runi_model::ir::{NodeId, NodeKind, QueryNode, RowAction, RowsNode};
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 
 /// The result of typing a step.
 struct TypedStep {
@@ -42,7 +42,7 @@ impl ScenarioChecker<'_, '_> {
             if found.is_none() {
                 let known: Vec<String> = self.views.iter().map(|view| view.name.clone()).collect();
                 self.ctx.emit(unknown_view(
-                    self.ctx.place(from.range),
+                    self.ctx.span(from.range),
                     &from.value,
                     &known,
                     self.has_step(&from.value),
@@ -89,14 +89,14 @@ impl ScenarioChecker<'_, '_> {
                 quarantines: false,
                 is_broken: true,
                 written: Vec::new(),
-                kind: actions_node(input, Bindings::new(), Vec::new()),
+                kind: actions_node(input, SqlBindings::new(), Vec::new()),
             }
         });
 
         let has_select = select(&step.body).is_some();
         if let Some(floor) = step.min_group.as_ref().filter(|_| !has_select) {
             self.ctx.emit(bad_min_group(
-                self.ctx.place(floor.range),
+                self.ctx.span(floor.range),
                 "the step has no `select` of its own",
             ));
         }
@@ -122,12 +122,12 @@ impl ScenarioChecker<'_, '_> {
         self.add_releases(name, &step.releases);
 
         let contract = step.contract.as_ref().and_then(|contract| {
-            let place = self.ctx.place(contract.range);
-            let entry = self.ctx.contract(&contract.value, place.clone())?;
+            let span = self.ctx.span(contract.range);
+            let entry = self.ctx.contract(&contract.value, span.clone())?;
             if !is_broken {
-                rows.add_contract(self.ctx, &entry, &cols, &place);
+                rows.add_contract(self.ctx, &entry, &cols, &span);
                 sources::add_referenced_rows(self, &entry.binding.contract, &mut rows);
-                apply_step_contract(self.ctx, &mut cols, &entry, &place);
+                apply_step_contract(self.ctx, &mut cols, &entry, &span);
             }
             Some(entry)
         });
@@ -150,14 +150,14 @@ impl ScenarioChecker<'_, '_> {
     /// Types a step that has its own body.
     fn own_step(&self, step: &StepUse, input: usize) -> Option<TypedStep> {
         if let Some(arg) = step.args.items.first() {
-            let place = self
+            let span = self
                 .ctx
-                .place(arg.name.as_ref().map_or(arg.value.range, |name| name.range));
+                .span(arg.name.as_ref().map_or(arg.value.range, |name| name.range));
             let name = arg
                 .name
                 .as_ref()
                 .map_or(arg.value.value.as_str(), |name| name.value.as_str());
-            self.ctx.emit(unknown_parameter(place, name, &[]));
+            self.ctx.emit(unknown_parameter(span, name, &[]));
         }
 
         let input = self.views.get(input)?;
@@ -176,12 +176,12 @@ impl ScenarioChecker<'_, '_> {
         self.check_clock(rows.clock);
 
         let name = step.view();
-        let place = self.ctx.place(step.range);
+        let span = self.ctx.span(step.range);
         let mut cols = std::mem::take(&mut rows.cols);
         for col in &mut cols {
             if find(&input.cols, &col.column.name).is_none_or(|old| !old.value.is_same(&col.value))
             {
-                col.add_stage(&place, |column| {
+                col.add_stage(&span, |column| {
                     (
                         format!("`{name}` derives `{column}` from it"),
                         format!("{name}.{column}"),
@@ -212,7 +212,7 @@ impl ScenarioChecker<'_, '_> {
     }
 
     /// All variables, and only its own functions of plugins. So a call in another step does not change this one.
-    fn bindings_of(&self, body: &StepBody) -> Bindings {
+    fn bindings_of(&self, body: &StepBody) -> SqlBindings {
         let variables = self
             .variables
             .iter()
@@ -273,14 +273,14 @@ impl ScenarioChecker<'_, '_> {
                     .for_each(|col| members.merge(&col.value)),
                 Err(error) => self
                     .ctx
-                    .emit(bad_min_group(self.ctx.place(floor.range), &error.reason)),
+                    .emit(bad_min_group(self.ctx.span(floor.range), &error.reason)),
             }
         }
 
         let name = step.view();
-        let place = self.ctx.place(step.range);
+        let span = self.ctx.span(step.range);
         for col in &mut typed.cols {
-            col.add_stage(&place, |column| {
+            col.add_stage(&span, |column| {
                 let from = typed
                     .derived_from
                     .get(column)
@@ -295,7 +295,7 @@ impl ScenarioChecker<'_, '_> {
 
         let mut rows = self.rows_of_select(&typed, input);
         if let Some(floor) = min_group {
-            rows.add(self.ctx.place(floor.range), "`@min_group`", members);
+            rows.add(self.ctx.span(floor.range), "`@min_group`", members);
         }
 
         let quarantines = !typed.then.is_empty();
@@ -361,7 +361,7 @@ impl ScenarioChecker<'_, '_> {
         let mut applied = apply_signature(self.ctx, (&entry, flow), step, &view.cols, &views)?;
 
         let name = step.view();
-        let place = self.ctx.place(step.range);
+        let span = self.ctx.span(step.range);
         let mut rows = RowChoices::default();
         let tables = applied
             .tables
@@ -376,13 +376,13 @@ impl ScenarioChecker<'_, '_> {
         } else {
             // The node stays empty, but its kind has to be right: `sources::check_references` depends on it.
             match entry.shape {
-                StepShape::Rows => actions_node(input_node, Bindings::new(), Vec::new()),
+                StepShape::Rows => actions_node(input_node, SqlBindings::new(), Vec::new()),
                 StepShape::Set => {
                     let (sql, views, then) = (String::new(), Vec::new(), Vec::new());
                     NodeKind::Query(QueryNode {
                         sql,
                         uses: None,
-                        bindings: Bindings::new(),
+                        bindings: SqlBindings::new(),
                         views,
                         then,
                         on_fail,
@@ -399,7 +399,7 @@ impl ScenarioChecker<'_, '_> {
         {
             let describe =
                 |column: &str| format!("`{}` derives `{column}` from it", entry.key.display());
-            col.add_stage(&place, |column| {
+            col.add_stage(&span, |column| {
                 (describe(column), format!("{name}.{column}"))
             });
         }
@@ -448,13 +448,17 @@ impl ScenarioChecker<'_, '_> {
     fn check_clock(&self, clock: Option<TextRange>) {
         if let (Some(range), Some(stream)) = (clock, &self.stream) {
             self.ctx
-                .emit(types::clock_in_stream(self.ctx.place(range), stream));
+                .emit(types::clock_in_stream(self.ctx.span(range), stream));
         }
     }
 }
 
 /// A node without conditions. Without actions, it passes all rows.
-pub(crate) fn actions_node(input: NodeId, bindings: Bindings, actions: Vec<RowAction>) -> NodeKind {
+pub(crate) fn actions_node(
+    input: NodeId,
+    bindings: SqlBindings,
+    actions: Vec<RowAction>,
+) -> NodeKind {
     rows_node(
         TypedRows {
             actions,
@@ -471,7 +475,7 @@ pub(crate) fn rows_node(
     rows: TypedRows,
     input: NodeId,
     uses: Option<String>,
-    bindings: Bindings,
+    bindings: SqlBindings,
     on_fail: OnFail,
 ) -> NodeKind {
     NodeKind::Rows(RowsNode {

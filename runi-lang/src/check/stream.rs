@@ -6,18 +6,18 @@ use super::scenario::ScenarioChecker;
 use crate::ast::{StepUse, WindowTag};
 use runi_model::diagnostics::streams::{not_in_stream, unbounded_step};
 use runi_model::ir::{
-    EventTime, NodeKind, QueryNode, RowAction, RowsNode, Stream, StreamSource, StreamWindow,
+    EventTime, NodeKind, QueryNode, RowAction, RowsNode, StreamSource, StreamSpec, StreamWindow,
     WindowKind, WindowUpdates,
 };
 use runi_model::scalar::Duration;
-use runi_model::sql::{Flow, QueryFlow, Role, Unbounded};
+use runi_model::sql::{QueryFlow, StreamColumnRole, StreamFlow, UnboundedReason};
 use std::collections::BTreeMap;
 
 /// What is known about a stream so far.
 pub(crate) struct StreamFacts {
-    pub(crate) stream: Stream,
+    pub(crate) stream: StreamSpec,
     /// One for each view. `None` after an error.
-    pub(crate) flows: Vec<Option<Flow>>,
+    pub(crate) flows: Vec<Option<StreamFlow>>,
 }
 
 impl StreamFacts {
@@ -25,12 +25,12 @@ impl StreamFacts {
         self.stream.window.as_ref().map(|window| &window.kind)
     }
 
-    pub(super) fn flow(&self, view: usize) -> Option<&Flow> {
+    pub(super) fn flow(&self, view: usize) -> Option<&StreamFlow> {
         self.flows.get(view)?.as_ref()
     }
 
     /// Notes which rows of a second stream a join needs.
-    fn join(&mut self, name: &str, needed: EventTime) -> Result<(), Unbounded> {
+    fn join(&mut self, name: &str, needed: EventTime) -> Result<(), UnboundedReason> {
         let Some(source) = self
             .stream
             .sources
@@ -45,7 +45,7 @@ impl StreamFacts {
                 "`{name}` is joined by two different times, `{}` and `{}`",
                 time.column, needed.column
             );
-            return Err(Unbounded {
+            return Err(UnboundedReason {
                 why,
                 help: "use the same column in both joins".to_owned(),
             });
@@ -55,11 +55,11 @@ impl StreamFacts {
     }
 }
 
-pub(super) fn only_joined(name: &str) -> Unbounded {
+pub(super) fn only_joined(name: &str) -> UnboundedReason {
     let why = format!(
         "`{name}` is a second stream, so it can only be joined with the rows of the window"
     );
-    Unbounded {
+    UnboundedReason {
         why,
         help: format!("name `{name}` in a `join` within a time, or give it a scenario of its own"),
     }
@@ -99,10 +99,10 @@ impl ScenarioChecker<'_, '_> {
             let has_window =
                 window.is_some() && windowed.is_some_and(|windowed| windowed.name == view.name);
             let flow = match &window {
-                _ if !endpoint.is_stream => Flow::Table,
-                None => Flow::Stream(BTreeMap::new()),
-                Some(window) if has_window => Flow::Stream(roles(&window.kind, on)),
-                Some(_) => Flow::Partner,
+                _ if !endpoint.is_stream => StreamFlow::Table,
+                None => StreamFlow::Stream(BTreeMap::new()),
+                Some(window) if has_window => StreamFlow::Stream(roles(&window.kind, on)),
+                Some(_) => StreamFlow::Partner,
             };
             flows.push(Some(flow).filter(|_| !view.is_broken));
             let time = has_window.then(|| EventTime {
@@ -117,7 +117,7 @@ impl ScenarioChecker<'_, '_> {
         }
 
         self.streaming = Some(StreamFacts {
-            stream: Stream { sources, window },
+            stream: StreamSpec { sources, window },
             flows,
         });
     }
@@ -132,7 +132,7 @@ impl ScenarioChecker<'_, '_> {
                 "a stream cannot update sessions, because a late row can move them or join them";
             let help = "write `late=quarantine` or `late=filter` without `lateness=`; a longer `watermark=` waits for more rows";
             self.ctx
-                .emit(not_in_stream(self.ctx.place(late.range), message, help));
+                .emit(not_in_stream(self.ctx.span(late.range), message, help));
         }
         if let Some(on) = window.on.as_ref().filter(|_| may_be_null) {
             let message = format!(
@@ -140,7 +140,7 @@ impl ScenarioChecker<'_, '_> {
                 on.value
             );
             self.ctx.emit(not_in_stream(
-                self.ctx.place(on.range),
+                self.ctx.span(on.range),
                 message,
                 format!("add `@required` to `{}` in the contract", on.value),
             ));
@@ -165,16 +165,16 @@ impl ScenarioChecker<'_, '_> {
         ) {
             (None, _) | (_, NodeKind::Source(_)) => Ok(None),
             // A check does not see the body of a reusable step.
-            (_, NodeKind::Query(_)) if step.body.is_empty() => Err(Unbounded {
+            (_, NodeKind::Query(_)) if step.body.is_empty() => Err(UnboundedReason {
                 why: "a stream cannot use a reusable step with a `select`".to_owned(),
                 help: "write the `select` in the scenario".to_owned(),
             }),
             (_, NodeKind::Query(query)) => self.query_flow(&mut streaming, query),
-            (Some((Flow::Partner, view)), _) => Err(only_joined(&view.name)),
-            (Some((Flow::Table, _)), _) => Ok(Some(Flow::Table)),
-            (Some((Flow::Stream(mut roles), _)), NodeKind::Rows(rows)) => {
+            (Some((StreamFlow::Partner, view)), _) => Err(only_joined(&view.name)),
+            (Some((StreamFlow::Table, _)), _) => Ok(Some(StreamFlow::Table)),
+            (Some((StreamFlow::Stream(mut roles), _)), NodeKind::Rows(rows)) => {
                 roles.retain(|name, _| !written.contains(name));
-                Ok(Some(Flow::Stream(if step.body.is_empty() {
+                Ok(Some(StreamFlow::Stream(if step.body.is_empty() {
                     roles
                 } else {
                     after_actions(roles, rows)
@@ -184,10 +184,10 @@ impl ScenarioChecker<'_, '_> {
 
         streaming
             .flows
-            .push(flow.unwrap_or_else(|Unbounded { why, help }| {
+            .push(flow.unwrap_or_else(|UnboundedReason { why, help }| {
                 self.ctx.emit(unbounded_step(
                     self.ctx
-                        .place(select(&step.body).map_or(step.range, |sql| sql.range)),
+                        .span(select(&step.body).map_or(step.range, |sql| sql.range)),
                     why,
                     help,
                 ));
@@ -200,7 +200,7 @@ impl ScenarioChecker<'_, '_> {
         &self,
         streaming: &mut StreamFacts,
         query: &QueryNode,
-    ) -> Result<Option<Flow>, Unbounded> {
+    ) -> Result<Option<StreamFlow>, UnboundedReason> {
         let (mut views, mut names) = (Vec::new(), BTreeMap::new());
         for (name, node) in &query.views {
             let found = self
@@ -216,8 +216,8 @@ impl ScenarioChecker<'_, '_> {
             names.insert(name, &view.name);
         }
 
-        if views.iter().all(|(.., flow)| *flow == Flow::Table) {
-            return Ok(Some(Flow::Table));
+        if views.iter().all(|(.., flow)| *flow == StreamFlow::Table) {
+            return Ok(Some(StreamFlow::Table));
         }
 
         let QueryFlow { flow, joined } = self.ctx.engine.flow(query, &views, streaming.kind())?;
@@ -263,7 +263,7 @@ fn stream_window(window: &WindowTag, source: &str) -> Option<StreamWindow> {
     })
 }
 
-fn roles(kind: &WindowKind, on: &str) -> BTreeMap<String, Role> {
+fn roles(kind: &WindowKind, on: &str) -> BTreeMap<String, StreamColumnRole> {
     let by = if let WindowKind::Session { by, .. } = kind {
         by.as_slice()
     } else {
@@ -272,11 +272,11 @@ fn roles(kind: &WindowKind, on: &str) -> BTreeMap<String, Role> {
     let by = by
         .iter()
         .enumerate()
-        .map(|(at, name)| (name.as_str(), Role::By(at)));
+        .map(|(at, name)| (name.as_str(), StreamColumnRole::By(at)));
     let all = [
-        (on, Role::Time),
-        ("window_start", Role::Start),
-        ("window_end", Role::End),
+        (on, StreamColumnRole::Time),
+        ("window_start", StreamColumnRole::Start),
+        ("window_end", StreamColumnRole::End),
     ]
     .into_iter()
     .chain(by);
@@ -284,7 +284,10 @@ fn roles(kind: &WindowKind, on: &str) -> BTreeMap<String, Role> {
 }
 
 /// A column keeps its role if it is renamed, and loses it with a new value.
-fn after_actions(mut roles: BTreeMap<String, Role>, rows: &RowsNode) -> BTreeMap<String, Role> {
+fn after_actions(
+    mut roles: BTreeMap<String, StreamColumnRole>,
+    rows: &RowsNode,
+) -> BTreeMap<String, StreamColumnRole> {
     for action in &rows.actions {
         let before = roles.clone();
         match action {

@@ -8,11 +8,11 @@ use super::since::SinceArgument;
 use super::sinks::CheckedSink;
 use super::stream::{StreamFacts, only_joined};
 use crate::ast::{SinkTag, SourceTag};
-use runi_model::contract::{Contract, Duplicates};
+use runi_model::contract::{Contract, DuplicatePolicy};
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::streams::{not_in_stream, sink_of_stream, unbounded_step};
-use runi_model::ir::{ContractBinding, NodeKind, Route, SinkNode, WindowKind};
-use runi_model::sql::{Flow, Role, Unbounded};
+use runi_model::ir::{ContractBinding, NodeKind, RowRoute, SinkNode, WindowKind};
+use runi_model::sql::{StreamColumnRole, StreamFlow, UnboundedReason};
 use std::sync::Arc;
 
 /// `inputs` has the view of each sink.
@@ -64,7 +64,7 @@ impl StreamSinkChecker<'_, '_, '_> {
     fn reject(&self, range: TextRange, message: &str, help: &str) {
         self.checker
             .ctx
-            .emit(not_in_stream(self.checker.ctx.place(range), message, help));
+            .emit(not_in_stream(self.checker.ctx.span(range), message, help));
     }
 
     fn tags(&self) {
@@ -112,13 +112,13 @@ impl StreamSinkChecker<'_, '_, '_> {
                 .iter()
                 .find(|source| source.name == name)
                 .and_then(|source| source.time.as_ref());
-            if *flow == Flow::Partner && time.is_none() {
+            if *flow == StreamFlow::Partner && time.is_none() {
                 // After an error in a step, its joins are not known.
                 if streaming.flows.iter().all(Option::is_some) {
-                    let Unbounded { why, help } = only_joined(&name);
+                    let UnboundedReason { why, help } = only_joined(&name);
                     checker
                         .ctx
-                        .emit(unbounded_step(checker.ctx.place(source.range), why, help));
+                        .emit(unbounded_step(checker.ctx.span(source.range), why, help));
                 }
                 continue;
             }
@@ -221,11 +221,11 @@ impl StreamSinkChecker<'_, '_, '_> {
     }
 
     /// Whether rows with the same values in these columns are in the same batch.
-    fn is_bounded(&self, flow: &Flow, columns: &[String]) -> bool {
-        let Flow::Stream(roles) = flow else {
-            return *flow == Flow::Table;
+    fn is_bounded(&self, flow: &StreamFlow, columns: &[String]) -> bool {
+        let StreamFlow::Stream(roles) = flow else {
+            return *flow == StreamFlow::Table;
         };
-        let roles: Vec<Role> = columns
+        let roles: Vec<StreamColumnRole> = columns
             .iter()
             .filter_map(|name| roles.get(name).copied())
             .collect();
@@ -261,7 +261,7 @@ impl StreamSinkChecker<'_, '_, '_> {
         );
         self.checker
             .ctx
-            .emit(unbounded_step(self.checker.ctx.place(range), message, help));
+            .emit(unbounded_step(self.checker.ctx.span(range), message, help));
     }
 
     fn references(&self, contract: &Contract, range: TextRange) {
@@ -290,13 +290,13 @@ impl StreamSinkChecker<'_, '_, '_> {
     fn sink(&self, sink: &SinkTag, checked: &CheckedSink, node: &SinkNode, input: Option<usize>) {
         let ctx = self.checker.ctx;
         let reject = |message: &str, help: &str| {
-            ctx.emit(sink_of_stream(ctx.place(sink.range), message, help))
+            ctx.emit(sink_of_stream(ctx.span(sink.range), message, help))
         };
 
         let (mode, is_log) = (checked.endpoint.mode, checked.endpoint.is_stream);
         let flow = input
             .and_then(|at| self.streaming.flow(at))
-            .filter(|_| node.route != Route::Invalid);
+            .filter(|_| node.route != RowRoute::Invalid);
         let updates = self
             .streaming
             .stream
@@ -304,7 +304,10 @@ impl StreamSinkChecker<'_, '_, '_> {
             .as_ref()
             .is_some_and(|window| window.updates.is_some());
 
-        if updates && node.route != Route::Invalid && matches!(flow, None | Some(Flow::Stream(_))) {
+        if updates
+            && node.route != RowRoute::Invalid
+            && matches!(flow, None | Some(StreamFlow::Stream(_)))
+        {
             // `stream_updates` checks its mode.
             if let Some((binding, flow)) = node.contract.as_ref().zip(flow) {
                 self.contract(&binding.contract, sink.range, &|key| {
@@ -329,14 +332,14 @@ impl StreamSinkChecker<'_, '_, '_> {
 
         let Some(flow) = flow else { return };
         match flow {
-            Flow::Stream(_) => {}
-            Flow::Table => {
+            StreamFlow::Stream(_) => {}
+            StreamFlow::Table => {
                 return reject(
                     "these rows do not come from the stream, so each batch would write them again",
                     "write them in a scenario of their own",
                 );
             }
-            Flow::Partner => {
+            StreamFlow::Partner => {
                 return reject(
                     "a second stream can only be joined with the rows of the window",
                     "write it in a scenario of its own",
@@ -359,7 +362,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             contract
                 .keys
                 .iter()
-                .any(|key| key.columns == columns && key.duplicates == Duplicates::KeepLast)
+                .any(|key| key.columns == columns && key.duplicates == DuplicatePolicy::KeepLast)
         };
         let is_merged = |columns: &[String]| {
             mode == SinkMode::Merge && node.mode.key() == columns && keeps_last(columns)

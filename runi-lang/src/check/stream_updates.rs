@@ -5,8 +5,8 @@ use super::location::SinkMode;
 use super::scenario::ScenarioChecker;
 use super::sinks::CheckedSink;
 use runi_model::diagnostics::streams::sink_of_stream;
-use runi_model::ir::{Route, SinkNode};
-use runi_model::sql::{Flow, Role, Unbounded};
+use runi_model::ir::{RowRoute, SinkNode};
+use runi_model::sql::{StreamColumnRole, StreamFlow, UnboundedReason};
 use std::collections::BTreeMap;
 
 /// Checks the sinks, and notes by which edge they find a window. `inputs` has the view of each sink.
@@ -29,19 +29,19 @@ pub(super) fn check(
             let node = checked
                 .node
                 .as_ref()
-                .filter(|node| node.route != Route::Invalid && !node.columns.is_empty());
+                .filter(|node| node.route != RowRoute::Invalid && !node.columns.is_empty());
             let input = input
                 .and_then(|at| Some((streaming.flows.get(at)?.as_ref()?, checker.views.get(at)?)));
-            let (Some(node), Some((Flow::Stream(roles), view))) = (node, input) else {
+            let (Some(node), Some((StreamFlow::Stream(roles), view))) = (node, input) else {
                 continue;
             };
             match edge(node, checked.endpoint.mode, roles, &view.cols) {
-                Ok(Role::End) => updates.by_end.push(node.name.clone()),
+                Ok(StreamColumnRole::End) => updates.by_end.push(node.name.clone()),
                 Ok(_) => {}
-                Err(Unbounded { why, help }) => {
+                Err(UnboundedReason { why, help }) => {
                     checker
                         .ctx
-                        .emit(sink_of_stream(checker.ctx.place(sink.range), why, help))
+                        .emit(sink_of_stream(checker.ctx.span(sink.range), why, help))
                 }
             }
         }
@@ -54,14 +54,14 @@ pub(super) fn check(
 fn edge(
     sink: &SinkNode,
     mode: SinkMode,
-    roles: &BTreeMap<String, Role>,
+    roles: &BTreeMap<String, StreamColumnRole>,
     cols: &[TracedColumn],
-) -> Result<Role, Unbounded> {
+) -> Result<StreamColumnRole, UnboundedReason> {
     let role = |name: &String| {
         roles
             .get(name)
             .copied()
-            .filter(|role| matches!(role, Role::Start | Role::End))
+            .filter(|role| matches!(role, StreamColumnRole::Start | StreamColumnRole::End))
     };
     let edges: Vec<_> = sink
         .columns
@@ -90,7 +90,7 @@ fn edge(
         } else {
             "`type=delta` or a table of a database, with "
         };
-        return Err(Unbounded {
+        return Err(UnboundedReason {
             why: "with `late=update`, a sink has to replace all rows of a window, and this one cannot".to_owned(),
             help: format!("{missing}write {target}`mode=replace, by={name}`"),
         });
@@ -98,7 +98,7 @@ fn edge(
 
     match find(cols, &column.name).filter(|col| col.column.ty != column.ty || column.mask.is_some())
     {
-        Some(col) => Err(Unbounded {
+        Some(col) => Err(UnboundedReason {
             why: format!(
                 "the sink changes `{}`, so it would not find the rows of a window again",
                 column.name

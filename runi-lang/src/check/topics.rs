@@ -4,13 +4,13 @@ use super::column::{TracedColumn, find, names};
 use super::ctx::CheckContext;
 use super::location::ResolvedEndpoint;
 use runi_model::contract::Mask;
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
-use runi_model::ir::{Format, MessageFormat, SinkColumn, Topic};
+use runi_model::ir::{MessageFormat, SinkColumn, StorageFormat, TopicOptions};
 use runi_model::types::DataType;
 
-fn topic(endpoint: &ResolvedEndpoint) -> Option<&Topic> {
-    if let Format::Kafka(topic) = &endpoint.location.as_ref()?.format {
+fn topic(endpoint: &ResolvedEndpoint) -> Option<&TopicOptions> {
+    if let StorageFormat::Kafka(topic) = &endpoint.location.as_ref()?.format {
         Some(topic)
     } else {
         None
@@ -23,7 +23,7 @@ pub(crate) fn check_source(
     ctx: &CheckContext<'_>,
     endpoint: &ResolvedEndpoint,
     cols: &[TracedColumn],
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     let Some(topic) = topic(endpoint).filter(|_| !cols.is_empty()) else {
         return;
@@ -35,7 +35,7 @@ pub(crate) fn check_source(
             let message =
                 format!("`{name}` gets a part of each message, which does not fit `{ty}`");
             ctx.emit(connector_argument(
-                place.clone(),
+                span.clone(),
                 message,
                 format!("change its type to `{wanted}`"),
             ));
@@ -43,17 +43,17 @@ pub(crate) fn check_source(
     }
 
     let Some(key) = &topic.key else { return };
-    match (find(cols, key), find(cols, Topic::KEY)) {
-        (None, _) => ctx.emit(unknown_column(place.clone(), key, "", &names(cols))),
+    match (find(cols, key), find(cols, TopicOptions::KEY)) {
+        (None, _) => ctx.emit(unknown_column(span.clone(), key, "", &names(cols))),
         (Some(field), Some(copy)) if field.value.is_empty() != copy.value.is_empty() => {
             let message = format!(
                 "`{key}` and `{}` have the same values, but only one of them is sensitive",
-                Topic::KEY
+                TopicOptions::KEY
             );
             ctx.emit(connector_argument(
-                place.clone(),
+                span.clone(),
                 message,
-                format!("remove `{}` from the contract", Topic::KEY),
+                format!("remove `{}` from the contract", TopicOptions::KEY),
             ));
         }
         _ => {}
@@ -82,11 +82,11 @@ pub(crate) fn check_sink(
     endpoint: &ResolvedEndpoint,
     cols: &[TracedColumn],
     written: &[SinkColumn],
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     let Some(topic) = topic(endpoint) else { return };
     let report =
-        |message: String, help: &str| ctx.emit(connector_argument(place.clone(), message, help));
+        |message: String, help: &str| ctx.emit(connector_argument(span.clone(), message, help));
 
     if ctx.has_interval.get() {
         let message =
@@ -119,7 +119,7 @@ pub(crate) fn check_sink(
     let Some(key) = &topic.key else { return };
     let Some(column) = written.iter().find(|column| column.name == *key) else {
         let known: Vec<String> = written.iter().map(|column| column.name.clone()).collect();
-        return ctx.emit(unknown_column(place.clone(), key, "", &known));
+        return ctx.emit(unknown_column(span.clone(), key, "", &known));
     };
 
     match &column.mask {

@@ -3,7 +3,9 @@
 use super::ContractEntry;
 use super::column::{schema, sensitive_names};
 use super::sources::columns;
-use runi_model::ir::{Location, Node, NodeId, NodeKind, Origin, Pipeline, QualityNode, SourceNode};
+use runi_model::ir::{
+    DataLocation, NodeId, NodeKind, Pipeline, PipelineNode, QualityNode, SourceNode, SourceOrigin,
+};
 use runi_model::scalar::Percent;
 use std::sync::Arc;
 
@@ -13,18 +15,18 @@ use std::sync::Arc;
 #[must_use]
 pub fn validation(
     entry: &ContractEntry,
-    location: Location,
+    location: DataLocation,
     data: &str,
     environment: &str,
 ) -> Pipeline {
     let cols = columns(entry, "data");
-    let origin = Origin {
+    let origin = SourceOrigin {
         path: entry.path.to_string(),
         offset: 0,
         line: 1,
     };
 
-    let node = Node {
+    let node = PipelineNode {
         id: NodeId(0),
         name: "data".to_owned(),
         schema: schema(&cols),
@@ -37,7 +39,7 @@ pub fn validation(
             previous: false,
         }),
         contract: None,
-        origin: Origin::default(),
+        origin: SourceOrigin::default(),
     };
 
     let scenario = format!("{data} against {}", entry.binding.contract.name);
@@ -49,7 +51,7 @@ pub fn validation(
             of: None,
             max_invalid: Some(Percent { ppm: 0 }),
             min_rows: None,
-            origin: Origin::default(),
+            origin: SourceOrigin::default(),
         }],
         ..Pipeline::new(scenario, origin, environment)
     }

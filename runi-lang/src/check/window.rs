@@ -14,7 +14,7 @@ use runi_model::diagnostics::types;
 use runi_model::ir::{NodeId, NodeKind, QueryNode, RowAction};
 use runi_model::scalar::Duration;
 use runi_model::schema::Column;
-use runi_model::sql::{Bindings, Influence, cast_sql, quote_name};
+use runi_model::sql::{Influence, SqlBindings, cast_sql, quote_name};
 use runi_model::types::{DataType, TimeUnit};
 
 /// The most windows that one row may be in. The row is repeated for each.
@@ -56,7 +56,7 @@ impl ScenarioChecker<'_, '_> {
                 .map(|start| start.value.clone())
                 .unwrap_or_default();
             view.rows
-                .add(self.ctx.place(window.range), "the `@window`", labels);
+                .add(self.ctx.span(window.range), "the `@window`", labels);
         }
 
         let (name, cols) = (format!("{}#window", view.name), view.cols.clone());
@@ -93,7 +93,7 @@ impl ScenarioChecker<'_, '_> {
         let contract = self.ctx.contract_of(&source.args);
         if contract.is_some_and(|entry| !entry.binding.contract.keys.is_empty()) {
             self.ctx.emit(types::bad_window(
-                self.ctx.place(source.range),
+                self.ctx.span(source.range),
                 format!("`{stream}` is unbounded and its contract has a key, so the scenario needs a window"),
                 "add `@window(…, on=column)`: keys are unique within a window",
             ));
@@ -109,10 +109,10 @@ fn add_columns(
     cols: &mut Vec<TracedColumn>,
 ) -> Option<NodeKind> {
     let errors_before = ctx.error_count();
-    let place = ctx.place(window.range);
+    let span = ctx.span(window.range);
     let Some(on) = &window.on else {
         ctx.emit(types::bad_window(
-            place,
+            span,
             "the window has no event time",
             "name its column: `@window(5m, on=column)`",
         ));
@@ -122,7 +122,7 @@ fn add_columns(
     let event = find(cols, &on.value).cloned();
     match &event {
         None => ctx.emit(unknown_column(
-            ctx.place(on.range),
+            ctx.span(on.range),
             &on.value,
             "",
             &names(cols),
@@ -138,7 +138,7 @@ fn add_columns(
                 on.value, col.column.ty
             );
             ctx.emit(types::bad_window(
-                ctx.place(on.range),
+                ctx.span(on.range),
                 message,
                 "name a `timestamp` column with `on=`",
             ));
@@ -153,7 +153,7 @@ fn add_columns(
     let input = cols.clone();
     for name in ["window_start", "window_end"] {
         if find(&input, name).is_some() {
-            ctx.emit(types::column_conflict(place.clone(), name));
+            ctx.emit(types::column_conflict(span.clone(), name));
             continue;
         }
 
@@ -195,7 +195,7 @@ fn check_session_keys(ctx: &CheckContext<'_>, window: &WindowTag, cols: &[Traced
     for by in &window.by {
         match find(cols, &by.value) {
             None => ctx.emit(unknown_column(
-                ctx.place(by.range),
+                ctx.span(by.range),
                 &by.value,
                 "",
                 &names(cols),
@@ -211,7 +211,7 @@ fn check_session_keys(ctx: &CheckContext<'_>, window: &WindowTag, cols: &[Traced
                     by.value, col.column.ty
                 );
                 ctx.emit(types::bad_window(
-                    ctx.place(by.range),
+                    ctx.span(by.range),
                     message,
                     "name columns that are not lists, structs, maps or `json`",
                 ));
@@ -224,7 +224,7 @@ fn check_session_keys(ctx: &CheckContext<'_>, window: &WindowTag, cols: &[Traced
 /// Reports invalid durations.
 fn check_durations(ctx: &CheckContext<'_>, window: &WindowTag) {
     let report = |message: &str, help: &str| {
-        ctx.emit(types::bad_window(ctx.place(window.range), message, help))
+        ctx.emit(types::bad_window(ctx.span(window.range), message, help))
     };
 
     let durations = [window.length, window.every, window.session];
@@ -303,7 +303,7 @@ fn computation(
         NodeKind::Query(QueryNode {
             sql,
             uses: None,
-            bindings: Bindings::new(),
+            bindings: SqlBindings::new(),
             views,
             then: Vec::new(),
             on_fail,
@@ -335,7 +335,7 @@ fn computation(
     ];
     Some(actions_node(
         node,
-        Bindings::new(),
+        SqlBindings::new(),
         vec![RowAction::Assign(assigned)],
     ))
 }

@@ -8,8 +8,8 @@ use super::scenario::ScenarioChecker;
 use super::sources::is_never_null;
 use super::steps::actions_node;
 use crate::ast::{SinkRoute, SinkTag, SpannedSql};
-use runi_model::contract::{Contract, Duplicates, Field, Mask, OnFail};
-use runi_model::diagnostic::Place;
+use runi_model::contract::{Contract, DuplicatePolicy, Field, Mask, OnFail};
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
 use runi_model::ir::{METADATA, NodeId, RowAction, VALID_FROM, VALID_TO, WriteMode};
 use runi_model::schema::Column;
@@ -29,7 +29,7 @@ pub(crate) fn write_mode(
     let span_of = |argument: &str| {
         sink.args
             .named(argument)
-            .map_or_else(|| ctx.place(sink.range), |value| ctx.place(value.range))
+            .map_or_else(|| ctx.span(sink.range), |value| ctx.span(value.range))
     };
 
     let delete = sink.args.named("delete").and_then(|value| {
@@ -40,7 +40,7 @@ pub(crate) fn write_mode(
         let typed = ctx.condition(&sql, &schema(cols), &checker.variables, "`delete=`")?;
         let mut labels = labels_of_value(&typed, cols);
         labels.merge(&labels_of_failure(&typed, cols));
-        rows.add(ctx.place(sql.range), "`delete=`", labels);
+        rows.add(ctx.span(sql.range), "`delete=`", labels);
         Some(sql.text)
     });
 
@@ -100,7 +100,7 @@ pub(crate) fn write_mode(
         SinkMode::Merge => {
             let keys = contract.into_iter().flat_map(|contract| &contract.keys);
             let order = keys
-                .filter(|key| key.primary && key.duplicates == Duplicates::KeepLast)
+                .filter(|key| key.primary && key.duplicates == DuplicatePolicy::KeepLast)
                 .find_map(|key| key.order.clone());
             WriteMode::Replace {
                 by: key(checker, "merge", contract, &mode).unwrap_or_default(),
@@ -125,7 +125,7 @@ fn check_history_masks(
     checker: &ScenarioChecker<'_, '_>,
     contract: Option<&Contract>,
     cols: &[TracedColumn],
-    mode: &Place,
+    mode: &DiagnosticSpan,
     rows: &mut RowChoices,
 ) {
     // A version without a change is left out, so the number of versions shows how often a value has changed. Masked values show
@@ -172,13 +172,13 @@ fn replaced_by(
     if names.is_none() {
         let help = "write `by=day` to replace all rows of the days that the new rows have";
         ctx.emit(connector_argument(
-            ctx.place(sink.range),
+            ctx.span(sink.range),
             "`mode=replace` needs `by=` or `partition=`",
             help,
         ));
     }
 
-    let place = ctx.place(
+    let span = ctx.span(
         sink.args
             .named("by")
             .or_else(|| sink.args.named("partition"))
@@ -187,7 +187,7 @@ fn replaced_by(
     let columns = written_columns(
         checker,
         names.into_iter().flatten().map(String::as_str),
-        &place,
+        &span,
         entry,
         cols,
     );
@@ -199,7 +199,7 @@ fn replaced_by(
                 column.name
             );
             ctx.emit(connector_argument(
-                place.clone(),
+                span.clone(),
                 message,
                 "extract a part of it with `->>` in a step, and use that column",
             ));
@@ -209,7 +209,7 @@ fn replaced_by(
                 column.name
             );
             ctx.emit(connector_argument(
-                place.clone(),
+                span.clone(),
                 format!(
                     "`{}` may be null, so `by=` cannot find the rows to replace",
                     column.name
@@ -222,7 +222,7 @@ fn replaced_by(
                 column.name
             );
             ctx.emit(connector_argument(
-                place.clone(),
+                span.clone(),
                 message,
                 "use another column",
             ));
@@ -242,7 +242,7 @@ pub(crate) fn partition(
     rows: &mut RowChoices,
 ) -> Vec<String> {
     // The environment can set the argument, or choose a type without partitions.
-    let place = checker.ctx.place(
+    let span = checker.ctx.span(
         sink.args
             .named("partition")
             .map_or(sink.range, |value| value.range),
@@ -250,7 +250,7 @@ pub(crate) fn partition(
     let columns = written_columns(
         checker,
         endpoint.partition.iter().map(String::as_str),
-        &place,
+        &span,
         entry,
         cols,
     );
@@ -272,13 +272,13 @@ pub(crate) fn partition(
         if written.is_empty() {
             let message = "`partition=` has all columns, so the files would have none";
             checker.ctx.emit(connector_argument(
-                place.clone(),
+                span.clone(),
                 message,
                 "remove a column from `partition=`",
             ));
         }
         columns.iter().for_each(|(column, mask)| {
-            check_directory(checker, endpoint.mode, &column.name, mask.as_ref(), &place)
+            check_directory(checker, endpoint.mode, &column.name, mask.as_ref(), &span)
         });
     }
 
@@ -286,7 +286,7 @@ pub(crate) fn partition(
         // The rows of a table are in the order of its partitions.
         find(cols, &column.name)
             .into_iter()
-            .for_each(|col| rows.add(place.clone(), "`partition=`", col.value.clone()));
+            .for_each(|col| rows.add(span.clone(), "`partition=`", col.value.clone()));
         let is_text = mask.as_ref().is_some_and(Mask::returns_text);
         if !(is_text
             || column.ty.is_integer()
@@ -300,7 +300,7 @@ pub(crate) fn partition(
                 column.name, column.ty
             );
             checker.ctx.emit(connector_argument(
-                place.clone(),
+                span.clone(),
                 message,
                 "for a timestamp, add its day as a column: `@do day = cast(at as date)`",
             ));
@@ -316,14 +316,14 @@ fn check_directory(
     mode: SinkMode,
     name: &str,
     mask: Option<&Mask>,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) {
     if name.starts_with(['.', '_']) {
         let message = format!(
             "readers would skip the directories of `{name}`, because names that start with `_` or `.` are hidden"
         );
         checker.ctx.emit(connector_argument(
-            place.clone(),
+            span.clone(),
             message,
             "rename the column",
         ));
@@ -331,18 +331,18 @@ fn check_directory(
         let message =
             format!("`{name}` is masked, so `mode=replace` cannot find the partitions to replace");
         checker.ctx.emit(connector_argument(
-            place.clone(),
+            span.clone(),
             message,
             "use another column",
         ));
     }
 }
 
-/// The written columns that an argument names, such as `by="day, region"` at `place`, with their masks. Reports unknown ones.
+/// The written columns that an argument names, such as `by="day, region"` at `span`, with their masks. Reports unknown ones.
 fn written_columns<'n>(
     checker: &ScenarioChecker<'_, '_>,
     wanted: impl Iterator<Item = &'n str>,
-    place: &Place,
+    span: &DiagnosticSpan,
     entry: Option<&ContractEntry>,
     cols: &[TracedColumn],
 ) -> Vec<(Column, Option<Mask>)> {
@@ -355,7 +355,7 @@ fn written_columns<'n>(
         match find(cols, name).filter(|_| field != Some(None)) {
             None => checker
                 .ctx
-                .emit(unknown_column(place.clone(), name, "", &names(cols))),
+                .emit(unknown_column(span.clone(), name, "", &names(cols))),
             Some(col) => found.push((col.column.clone(), mask)),
         }
     }
@@ -367,12 +367,12 @@ fn key(
     checker: &ScenarioChecker<'_, '_>,
     mode: &str,
     contract: Option<&Contract>,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) -> Option<Vec<String>> {
     let reject = |message: String, help: String| {
         checker
             .ctx
-            .emit(connector_argument(place.clone(), message, help));
+            .emit(connector_argument(span.clone(), message, help));
         None
     };
 
@@ -426,7 +426,7 @@ fn versioned_key(
     checker: &ScenarioChecker<'_, '_>,
     key: Vec<String>,
     contract: &Contract,
-    place: &Place,
+    span: &DiagnosticSpan,
 ) -> Option<Vec<String>> {
     let [from, to] = [VALID_FROM, VALID_TO].map(|name| contract.field(name));
     let is_time = |field: &&Field| {
@@ -458,7 +458,7 @@ fn versioned_key(
     );
     checker
         .ctx
-        .emit(connector_argument(place.clone(), message, help));
+        .emit(connector_argument(span.clone(), message, help));
     None
 }
 

@@ -19,7 +19,7 @@ pub use stats::QueryCounts;
 use crate::check::{
     CheckedFeature, ContractEntry, StepEntry, StepFlows, check_contract, check_feature, step_flows,
 };
-use crate::lower::{Items, LoweredFile, read_model};
+use crate::lower::{FileItems, LoweredFile, read_model};
 use crate::syntax::FileKind;
 use crate::workspace::index::{ExportNamespace, WorkspaceIndex};
 use crate::workspace::summary::FileSummary;
@@ -125,8 +125,8 @@ pub fn model(db: &dyn Db, file: FileInput) -> Arc<LoweredFile> {
 pub fn summary(db: &dyn Db, file: FileInput) -> Arc<FileSummary> {
     lock(db.counters()).summarised += 1;
     Arc::new(match &model(db, file).items {
-        Items::Contracts(contracts) => FileSummary::of_contracts(contracts),
-        Items::Feature(feature) => FileSummary::of_feature(file.path(db), feature),
+        FileItems::Contracts(contracts) => FileSummary::of_contracts(contracts),
+        FileItems::Feature(feature) => FileSummary::of_feature(file.path(db), feature),
     })
 }
 
@@ -159,11 +159,11 @@ pub fn check(db: &dyn Db, file: FileInput) -> Arc<FileCheck> {
 
     let lookup = lookup::DbLookup::new(db);
     let mut checked = match &model.items {
-        Items::Contracts(contracts) => CheckedFeature {
+        FileItems::Contracts(contracts) => CheckedFeature {
             diagnostics: check_contract(path, contracts, &lookup, engine),
             ..CheckedFeature::default()
         },
-        Items::Feature(feature) => check_feature(path, feature, &lookup, engine),
+        FileItems::Feature(feature) => check_feature(path, feature, &lookup, engine),
     };
 
     checked
@@ -182,7 +182,7 @@ pub fn check(db: &dyn Db, file: FileInput) -> Arc<FileCheck> {
 /// How the outputs of the reusable steps of a file depend on what they read. Empty without an engine.
 #[salsa::tracked]
 pub fn flows(db: &dyn Db, file: FileInput) -> Vec<Arc<StepFlows>> {
-    let (Items::Feature(feature), Some(engine)) = (&model(db, file).items, db.engine()) else {
+    let (FileItems::Feature(feature), Some(engine)) = (&model(db, file).items, db.engine()) else {
         return Vec::new();
     };
     let lookup = lookup::DbLookup::new(db);
@@ -196,7 +196,7 @@ pub fn flows(db: &dyn Db, file: FileInput) -> Vec<Arc<StepFlows>> {
 fn follows_from_unclosed(error: &Diagnostic, reported: &[Diagnostic], text: &str) -> bool {
     let start = |diagnostic: &Diagnostic| {
         diagnostic
-            .place
+            .span
             .text_range()
             .map(|range| usize::from(range.start()))
     };

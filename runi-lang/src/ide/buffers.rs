@@ -1,7 +1,7 @@
 //! The unsaved texts of an editor over the files on disk.
 
 use crate::workspace::FileTree;
-use crate::workspace::files::{Entry, Scope, Stat, has_unsafe_characters};
+use crate::workspace::files::{FileEntry, FileStat, WorkspaceScope, has_unsafe_characters};
 use runi_model::diagnostic::Diagnostic;
 use std::collections::BTreeMap;
 use std::io;
@@ -48,8 +48,8 @@ impl EditorBuffers {
 }
 
 /// Without a time, each check compares the content, and the check cache never takes a buffer for the file.
-fn stat_of(text: &str) -> Stat {
-    Stat {
+fn stat_of(text: &str) -> FileStat {
+    FileStat {
         size: text.len() as u64,
         modified_ns: 0,
         is_dir: false,
@@ -57,14 +57,14 @@ fn stat_of(text: &str) -> Stat {
 }
 
 impl FileTree for EditorBuffers {
-    fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
+    fn list(&self, scope: &WorkspaceScope) -> io::Result<Vec<FileEntry>> {
         let mut entries = self.disk().list(scope)?;
         let texts = self.texts().clone();
         for (path, text) in &texts {
             let Some(role) = scope.role(path).filter(|_| !has_unsafe_characters(path)) else {
                 continue;
             };
-            let entry = Entry {
+            let entry = FileEntry {
                 path: path.as_str().into(),
                 role,
                 stat: stat_of(text),
@@ -87,7 +87,7 @@ impl FileTree for EditorBuffers {
         )
     }
 
-    fn stat(&self, path: &str) -> Option<Stat> {
+    fn stat(&self, path: &str) -> Option<FileStat> {
         self.disk().stat(path)
     }
 
@@ -95,7 +95,7 @@ impl FileTree for EditorBuffers {
         self.disk().names(dir)
     }
 
-    fn misplaced(&self, scope: &Scope) -> Vec<String> {
+    fn misplaced(&self, scope: &WorkspaceScope) -> Vec<String> {
         self.disk().misplaced(scope)
     }
 

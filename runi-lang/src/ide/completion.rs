@@ -2,10 +2,10 @@
 
 use super::document::{EditorDocument, arguments, child_text, tag_name, tokens, words};
 use super::scope::{SqlScope, VisibleTable, table_of, written};
-use super::{Functions, OutlineKind, WorkspaceAnalysis, vocabulary};
+use super::{OutlineKind, SqlFunctionExamples, WorkspaceAnalysis, vocabulary};
 use crate::ast::{ParamType, ScenarioDef};
 use crate::check::WorkspaceLookup;
-use crate::lower::Items;
+use crate::lower::FileItems;
 use crate::syntax::tags::{TagForm, TagPosition, form_of, tags_at};
 use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::{TextRange, TextSize};
@@ -36,7 +36,7 @@ impl WorkspaceAnalysis {
         &self,
         path: &str,
         offset: TextSize,
-        functions: impl FnOnce() -> Functions,
+        functions: impl FnOnce() -> SqlFunctionExamples,
     ) -> Option<Completions> {
         let document = self.document(path)?;
 
@@ -182,7 +182,7 @@ impl<'d> Completer<'d> {
         };
         positions
             .iter()
-            .flat_map(|place| tags_at(*place))
+            .flat_map(|span| tags_at(*span))
             .for_each(|name| self.tag(name));
     }
 
@@ -202,7 +202,7 @@ impl<'d> Completer<'d> {
         &mut self,
         previous: Option<SyntaxToken>,
         line: &str,
-        functions: impl FnOnce() -> Functions,
+        functions: impl FnOnce() -> SqlFunctionExamples,
     ) {
         let Some((previous, parent)) =
             previous.and_then(|token| Some((token.clone(), token.parent()?)))
@@ -456,7 +456,7 @@ impl<'d> Completer<'d> {
         }
 
         match &document.model.items {
-            Items::Feature(feature) => {
+            FileItems::Feature(feature) => {
                 let Some(step) = feature
                     .steps
                     .iter()
@@ -469,7 +469,7 @@ impl<'d> Completer<'d> {
                     SqlScope::of_definition(&document.tables_of_step(step)),
                 );
             }
-            Items::Contracts(file) => {
+            FileItems::Contracts(file) => {
                 let (name, _) = child_text(&item, SyntaxKind::Name).unwrap_or_default();
                 let table = file
                     .contracts
@@ -489,7 +489,12 @@ impl<'d> Completer<'d> {
     }
 
     /// `tag` has the SQL, unless this is in a code span. `qualifier` is the name before a dot.
-    fn sql(&mut self, tag: Option<&SyntaxNode>, qualifier: Option<&str>, functions: Functions) {
+    fn sql(
+        &mut self,
+        tag: Option<&SyntaxNode>,
+        qualifier: Option<&str>,
+        functions: SqlFunctionExamples,
+    ) {
         if tag.is_some_and(|tag| tag_name(tag) == "assert") {
             self.add_all(OutlineKind::Function, ["read", "valid", "invalid", "rows"]);
             return self.with_scope(|this, scope| {

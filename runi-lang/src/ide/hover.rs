@@ -3,7 +3,7 @@
 use super::document::{EditorDocument, tokens};
 use super::names::{OccurrenceRole, Symbol};
 use super::scope::{SqlScope, written};
-use super::{Functions, WorkspaceAnalysis, vocabulary};
+use super::{SqlFunctionExamples, WorkspaceAnalysis, vocabulary};
 use crate::check::{ColumnFacts, WorkspaceLookup, labels_of};
 use crate::syntax::text::dedent;
 use crate::syntax::{SyntaxKind, SyntaxNode};
@@ -25,7 +25,7 @@ impl WorkspaceAnalysis {
         &self,
         path: &str,
         offset: TextSize,
-        functions: impl FnOnce() -> Functions,
+        functions: impl FnOnce() -> SqlFunctionExamples,
     ) -> Option<HoverInfo> {
         let document = self.document(path)?;
         let Some(name) = document.name_at(offset) else {
@@ -234,7 +234,7 @@ fn about_view(
 fn built_in(
     document: &EditorDocument<'_>,
     offset: TextSize,
-    functions: impl FnOnce() -> Functions,
+    functions: impl FnOnce() -> SqlFunctionExamples,
 ) -> Option<HoverInfo> {
     let is_word = |kind| matches!(kind, SyntaxKind::TagName | SyntaxKind::Ident);
     let token = tokens(&document.tree)

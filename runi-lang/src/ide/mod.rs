@@ -34,23 +34,23 @@ pub use rename::{RenameEdits, RenameError};
 
 use crate::lower::read_model;
 use crate::syntax::{self, FileKind};
-use crate::workspace::files::Role;
+use crate::workspace::files::FileRole;
 use crate::workspace::{
-    FileTree, MemoryTree, OpenError, Report, WorkingCopy, Workspace, fix, herd, manifest,
+    CheckReport, FileTree, MemoryTree, OpenError, WorkingCopy, Workspace, fix, herd, manifest,
 };
 use buffers::{BufferTexts, EditorBuffers};
-use runi_model::diagnostic::{At, Diagnostic, Place, TextRange, TextSize};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, SpanTarget, TextRange, TextSize};
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The SQL functions by name, each with an example of a call if it has one.
-pub type Functions = BTreeMap<String, Option<String>>;
+pub type SqlFunctionExamples = BTreeMap<String, Option<String>>;
 
 /// How workspaces are checked.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct AnalysisSettings {
     pub engine: Arc<dyn SqlEngine>,
     pub environment: Option<String>,
     pub variables: Vec<(String, String)>,
@@ -69,7 +69,7 @@ pub struct BufferCheckStats {
 #[derive(Debug)]
 pub struct WorkspaceAnalysis {
     root: Option<PathBuf>,
-    settings: Settings,
+    settings: AnalysisSettings,
     /// It answers questions. It is empty until a whole check has succeeded.
     current: BufferedWorkspace,
     is_loaded: bool,
@@ -93,7 +93,11 @@ struct BufferedWorkspace {
 }
 
 impl BufferedWorkspace {
-    fn check(&mut self, texts: BufferTexts, settings: &Settings) -> Result<Report, OpenError> {
+    fn check(
+        &mut self,
+        texts: BufferTexts,
+        settings: &AnalysisSettings,
+    ) -> Result<CheckReport, OpenError> {
         self.files.replace(texts);
         self.workspace.check(|| Arc::clone(&settings.engine))
     }
@@ -111,7 +115,7 @@ struct FileDiagnostics {
 #[derive(Debug)]
 pub struct FullCheck {
     root: PathBuf,
-    settings: Settings,
+    settings: AnalysisSettings,
     instance: Option<BufferedWorkspace>,
     texts: BufferTexts,
     revision: u64,
@@ -166,10 +170,10 @@ impl FullCheck {
 
         let mut by_path: BTreeMap<String, Vec<Diagnostic>> = BTreeMap::new();
         for diagnostic in report.diagnostics {
-            let path = if diagnostic.place.path.is_empty() {
+            let path = if diagnostic.span.path.is_empty() {
                 manifest::FILE
             } else {
-                &diagnostic.place.path
+                &diagnostic.span.path
             };
             by_path.entry(path.to_owned()).or_default().push(diagnostic);
         }
@@ -180,7 +184,7 @@ impl FullCheck {
             let is_own = |one: &Diagnostic| {
                 found
                     .iter()
-                    .any(|other| other.code == one.code && other.place == one.place)
+                    .any(|other| other.code == one.code && other.span == one.span)
             };
             let (own, shared) = all.into_iter().partition(is_own);
             (path, FileDiagnostics { own, shared })
@@ -196,7 +200,7 @@ fn own_problems(workspace: &Workspace, path: &str, text: &str) -> Vec<Diagnostic
     if let (_, Some(problem)) = syntax::decode(text.as_bytes()) {
         return vec![problem.into_diagnostic(path)];
     }
-    let found = match (Role::of(path), FileKind::of(path)) {
+    let found = match (FileRole::of(path), FileKind::of(path)) {
         (_, Some(_)) if workspace.has_file(path) => return workspace.problems_of(path),
         (_, Some(kind)) => read_model(path, kind, text).diagnostics,
         (Some(_), None) => herd::read(path, text).diagnostics,
@@ -214,7 +218,7 @@ impl WorkspaceAnalysis {
     ///
     /// # Errors
     /// When a workspace without files cannot be opened.
-    pub fn new(root: Option<PathBuf>, settings: Settings) -> Result<Self, OpenError> {
+    pub fn new(root: Option<PathBuf>, settings: AnalysisSettings) -> Result<Self, OpenError> {
         let files = Arc::new(EditorBuffers::new(
             Box::new(MemoryTree::new([(manifest::FILE, "")])),
             BufferTexts::new(),
@@ -242,9 +246,9 @@ impl WorkspaceAnalysis {
             let (replaced, inserted) = difference(&before, &text);
             problems.shared.retain_mut(|diagnostic| {
                 diagnostic.labels.retain_mut(|label| {
-                    label.place.path != path || shift(&mut label.place, replaced, inserted)
+                    label.span.path != path || shift(&mut label.span, replaced, inserted)
                 });
-                shift(&mut diagnostic.place, replaced, inserted)
+                shift(&mut diagnostic.span, replaced, inserted)
             });
         }
         self.texts.insert(path.to_owned(), text);
@@ -349,7 +353,7 @@ impl WorkspaceAnalysis {
         for (path, text) in self
             .texts
             .iter()
-            .filter(|(path, _)| Role::of(path).is_some() && !workspace.has_file(path))
+            .filter(|(path, _)| FileRole::of(path).is_some() && !workspace.has_file(path))
         {
             problems.entry(path.clone()).or_default().own = own_problems(workspace, path, text);
         }
@@ -391,7 +395,7 @@ impl WorkspaceAnalysis {
         let mut all: Vec<Diagnostic> = own.iter().cloned().chain(shared).collect();
         all.sort_by_cached_key(|one| {
             (
-                one.place
+                one.span
                     .text_range()
                     .map(|range| (range.start(), range.end())),
                 one.code.clone(),
@@ -458,14 +462,14 @@ pub fn difference<'a>(before: &str, after: &'a str) -> (TextRange, &'a str) {
 }
 
 /// Moves a location with the text around it. Returns false if its own text was changed.
-fn shift(place: &mut Place, replaced: TextRange, inserted: &str) -> bool {
-    match &mut place.at {
-        At::Range(range) if range.end() <= replaced.start() => true,
-        At::Range(range) if range.start() >= replaced.end() => {
+fn shift(span: &mut DiagnosticSpan, replaced: TextRange, inserted: &str) -> bool {
+    match &mut span.at {
+        SpanTarget::Range(range) if range.end() <= replaced.start() => true,
+        SpanTarget::Range(range) if range.start() >= replaced.end() => {
             *range = *range - replaced.len() + TextSize::of(inserted);
             true
         }
-        At::Range(_) => false,
-        At::Item(_) | At::File => true,
+        SpanTarget::Range(_) => false,
+        SpanTarget::Item(_) | SpanTarget::File => true,
     }
 }

@@ -7,9 +7,9 @@ use super::names::{OccurrenceRole, Symbol};
 use super::rename_field::FieldRename;
 use crate::ast::{ScenarioDef, SinkRoute};
 use crate::check::{StepKey, WorkspaceLookup};
-use crate::workspace::{OpenError, Report};
+use crate::workspace::{CheckReport, OpenError};
 use rowan::{TextRange, TextSize};
-use runi_model::diagnostic::{Diagnostic, Edit, Severity};
+use runi_model::diagnostic::{Diagnostic, FileEdit, Severity};
 use runi_model::name::snake_case;
 use runi_model::sql::readable_name;
 use std::collections::BTreeMap;
@@ -68,7 +68,7 @@ pub(super) type TextReplacements = Vec<(TextRange, String)>;
 /// The result of [`WorkspaceAnalysis::rename`].
 #[derive(Debug, Default)]
 pub struct RenameEdits {
-    pub edits: Vec<Edit>,
+    pub edits: Vec<FileEdit>,
     /// What the user has to do or to know afterwards.
     pub note: Option<String>,
 }
@@ -161,7 +161,7 @@ impl WorkspaceAnalysis {
             return Err(RenameError::NewError {
                 new: new.to_owned(),
                 code: found.code.clone(),
-                path: found.place.path.clone(),
+                path: found.span.path.clone(),
                 message: found.message.clone(),
             });
         }
@@ -185,7 +185,7 @@ impl WorkspaceAnalysis {
         symbol: &Symbol,
         field: Option<&FieldRename<'_>>,
         new: &str,
-    ) -> Result<(Vec<Edit>, BufferTexts), RenameError> {
+    ) -> Result<(Vec<FileEdit>, BufferTexts), RenameError> {
         let (paths, names): (_, Vec<&str>) = match (field, symbol) {
             (Some(field), _) => (field.paths.clone(), field.contracts().collect()),
             (None, Symbol::Contract(name) | Symbol::Step(StepKey { name, .. })) => {
@@ -237,7 +237,7 @@ impl WorkspaceAnalysis {
                 .rev()
                 .for_each(|(range, new)| text.replace_range(Range::<usize>::from(*range), new));
             texts.insert(path.clone(), text.into());
-            edits.extend(own.into_iter().map(|(range, text)| Edit {
+            edits.extend(own.into_iter().map(|(range, text)| FileEdit {
                 path: path.clone(),
                 range,
                 text,
@@ -249,17 +249,17 @@ impl WorkspaceAnalysis {
 }
 
 /// An error or a warning that a file has more often than before. Offsets and messages change with the name.
-fn new_problem<'r>(before: &'r Report, after: &'r Report) -> Option<&'r Diagnostic> {
+fn new_problem<'r>(before: &'r CheckReport, after: &'r CheckReport) -> Option<&'r Diagnostic> {
     let mut counts: BTreeMap<(&str, &str), isize> = BTreeMap::new();
     for found in &before.diagnostics {
-        *counts.entry((&found.place.path, &found.code)).or_default() += 1;
+        *counts.entry((&found.span.path, &found.code)).or_default() += 1;
     }
     after
         .diagnostics
         .iter()
         .filter(|found| found.severity != Severity::Note)
         .find(|&found| {
-            let left = counts.entry((&found.place.path, &found.code)).or_default();
+            let left = counts.entry((&found.span.path, &found.code)).or_default();
             *left -= 1;
             *left < 0
         })

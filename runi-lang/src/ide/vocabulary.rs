@@ -1,6 +1,6 @@
 //! What editors say about tags: their meaning, their arguments, and the values of these.
 
-use runi_model::contract::{Classification, CompatibilityMode, Duplicates, FORMATS, OnFail};
+use runi_model::contract::{Classification, CompatibilityMode, DuplicatePolicy, FORMATS, OnFail};
 use runi_model::interval::IntervalUnit;
 use runi_model::ir::{AlertEvent, ConnectorType};
 
@@ -231,7 +231,7 @@ pub(super) fn values(tag: &str, argument: &str) -> Vec<String> {
     let words: &[&str] = match (tag, argument) {
         ("source" | "sink", "type") => return ConnectorType::available_names(),
         (_, "on_fail") | ("on_fail", "") => &OnFail::ALL.map(OnFail::as_str),
-        (_, "duplicates") => &Duplicates::ALL.map(Duplicates::as_str),
+        (_, "duplicates") => &DuplicatePolicy::ALL.map(DuplicatePolicy::as_str),
         ("classification", "") => &Classification::ALL.map(Classification::as_str),
         ("compatibility", "") => &CompatibilityMode::ALL.map(CompatibilityMode::as_str),
         ("interval", "") => &IntervalUnit::ALL.map(IntervalUnit::as_str),

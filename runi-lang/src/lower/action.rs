@@ -85,7 +85,7 @@ fn action(cx: &mut LowerContext<'_>, body: &BodyText) -> Option<StepAction> {
 }
 
 fn unreadable(cx: &mut LowerContext<'_>, range: TextRange, message: &str) {
-    cx.report(codes::unreadable_action(cx.place(range), message, FORMS));
+    cx.report(codes::unreadable_action(cx.span(range), message, FORMS));
 }
 
 /// Splits at commas outside brackets.
@@ -171,7 +171,7 @@ fn report_other_action(cx: &mut LowerContext<'_>, part: &[SyntaxToken], range: T
         _ if is_equals(part.get(1)) => "column = expression",
         _ => return false,
     };
-    cx.report(codes::mixed_actions(cx.place(range), found));
+    cx.report(codes::mixed_actions(cx.span(range), found));
     true
 }
 
@@ -200,7 +200,7 @@ fn assignments(
                 .and_then(|word| nearest_word(word.text(), VERBS))
                 .filter(|_| part.len() > 1 && !is_equals(part.get(1)))
             {
-                Some(verb) => cx.report(codes::misspelled_action(cx.place(range), verb)),
+                Some(verb) => cx.report(codes::misspelled_action(cx.span(range), verb)),
                 None => unreadable(cx, range, "unknown action"),
             }
             // The parts after it probably belong to the same mistake.
@@ -219,9 +219,9 @@ fn assignments(
 
         match seen.insert(&column.value, column.range) {
             Some(first) => cx.report(codes::assigned_twice(
-                cx.place(column.range),
+                cx.span(column.range),
                 &column.value,
-                cx.place(first),
+                cx.span(first),
             )),
             None => result.push((column, expression)),
         }
@@ -238,7 +238,7 @@ pub(super) fn check_body(cx: &mut LowerContext<'_>, body: &mut StepBody) {
     {
         let query = body.actions.remove(query);
         for block in std::mem::replace(&mut body.actions, vec![query]) {
-            cx.report(codes::query_not_alone(cx.place(block.range)));
+            cx.report(codes::query_not_alone(cx.span(block.range)));
         }
     }
 
@@ -247,13 +247,13 @@ pub(super) fn check_body(cx: &mut LowerContext<'_>, body: &mut StepBody) {
     };
     let mut is_guarded = false;
     for block in &body.actions {
-        let when = cx.place(when.sql.range);
-        let place = cx.place(block.range);
+        let when = cx.span(when.sql.range);
+        let span = cx.span(block.range);
         let diagnostic = match &block.action {
-            StepAction::Query(_) => codes::guarded_query(when, place),
-            StepAction::Rename(_) => codes::guarded_shape_change(place, "rename", when),
-            StepAction::DropColumns(_) => codes::guarded_shape_change(place, "drop", when),
-            StepAction::KeepColumns(_) => codes::guarded_shape_change(place, "keep", when),
+            StepAction::Query(_) => codes::guarded_query(when, span),
+            StepAction::Rename(_) => codes::guarded_shape_change(span, "rename", when),
+            StepAction::DropColumns(_) => codes::guarded_shape_change(span, "drop", when),
+            StepAction::KeepColumns(_) => codes::guarded_shape_change(span, "keep", when),
             StepAction::Assign(_)
             | StepAction::DropWhere(_)
             | StepAction::KeepWhere(_)

@@ -127,7 +127,7 @@ impl LowerContext<'_> {
                 Some(name) => {
                     let near = nearest_word(&name.value, known.iter().copied());
                     codes::unknown_argument(
-                        self.place(name.range),
+                        self.span(name.range),
                         &tag.name,
                         &name.value,
                         near,
@@ -140,7 +140,7 @@ impl LowerContext<'_> {
                         continue;
                     }
                     codes::unknown_argument(
-                        self.place(arg.value.range),
+                        self.span(arg.value.range),
                         &tag.name,
                         arg.value.value.as_str(),
                         None,
@@ -168,7 +168,7 @@ impl LowerContext<'_> {
             return;
         }
         self.report(codes::missing_argument(
-            self.place(tag.name_range),
+            self.span(tag.name_range),
             &tag.name,
             what,
             example,
@@ -249,7 +249,7 @@ impl LowerContext<'_> {
         }
         let near = nearest_word(&word.value, known.iter().copied());
         self.report(codes::unknown_value(
-            self.place(word.range),
+            self.span(word.range),
             what,
             &word.value,
             near,
@@ -325,10 +325,10 @@ impl LowerContext<'_> {
         tag: &TagNode,
         positions: &[TagPosition],
     ) -> Option<&'static str> {
-        let known: Vec<&str> = positions.iter().flat_map(|place| tags_at(*place)).collect();
+        let known: Vec<&str> = positions.iter().flat_map(|span| tags_at(*span)).collect();
         let near = nearest_tag(&tag.name, positions);
         self.report(codes::unknown_tag(
-            self.place(tag.name_range),
+            self.span(tag.name_range),
             &tag.name,
             near,
             &known,

@@ -5,7 +5,7 @@ use crate::ast::{ItemSpans, Spanned};
 use crate::syntax::text::{dedent, unquote};
 use crate::syntax::{MAX_PROBLEMS, ParsedTree, SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::{TextRange, TextSize};
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::syntax as codes;
 use rustc_hash::FxHashMap;
 
@@ -54,15 +54,15 @@ impl<'a> LowerContext<'a> {
             self.diagnostics
                 .retain(|diagnostic| diagnostic.code != codes::TOO_MANY_PROBLEMS.id);
             self.diagnostics.push(codes::too_many_problems(
-                Place::file(self.path),
+                DiagnosticSpan::file(self.path),
                 self.unreported,
             ));
         }
         self.diagnostics
     }
 
-    pub(super) fn place(&self, range: TextRange) -> Place {
-        Place::range(self.path, range)
+    pub(super) fn span(&self, range: TextRange) -> DiagnosticSpan {
+        DiagnosticSpan::range(self.path, range)
     }
 
     /// Whether the parser reported a problem in this range. Missing parts are then not reported again.
@@ -84,12 +84,12 @@ impl<'a> LowerContext<'a> {
     }
 
     pub(super) fn duplicate(&mut self, range: TextRange, what: &str, first: TextRange) {
-        self.report(codes::duplicate(self.place(range), what, self.place(first)));
+        self.report(codes::duplicate(self.span(range), what, self.span(first)));
     }
 
     pub(super) fn misplaced(&mut self, tag: &TagNode, help: &str) {
         self.report(codes::misplaced_tag(
-            self.place(tag.name_range),
+            self.span(tag.name_range),
             &format!("@{}", tag.name),
             help,
         ));
@@ -98,7 +98,7 @@ impl<'a> LowerContext<'a> {
     /// Reports a value that cannot be parsed. `what` names the kind of value, and `wanted` describes its form.
     pub(super) fn invalid(&mut self, value: &Spanned<String>, what: &str, wanted: &str) {
         self.report(codes::invalid_value(
-            self.place(value.range),
+            self.span(value.range),
             what,
             &value.value,
             wanted,
@@ -106,7 +106,7 @@ impl<'a> LowerContext<'a> {
     }
 
     pub(super) fn unexpected(&mut self, range: TextRange, what: &str, help: &str) {
-        self.report(codes::unexpected_text(self.place(range), what, help));
+        self.report(codes::unexpected_text(self.span(range), what, help));
     }
 
     /// Records the range of an item. Reports a duplicate and returns false for it.

@@ -8,8 +8,8 @@ use crate::ast::ItemSpans;
 use crate::syntax::tags::{TagPosition, positions_of};
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use runi_model::contract::{
-    Accept, Classification, Compatibility, CompatibilityMode, Contract, Duplicates, Freshness, Key,
-    OnFail, Owner, Reference, Renamed, Rule,
+    AcceptedChange, Classification, Compatibility, CompatibilityMode, Contract, ContractOwner,
+    ContractRule, DuplicatePolicy, ForeignKey, Freshness, OnFail, RenamedField, UniqueKey,
 };
 use runi_model::scalar::Date;
 use rustc_hash::FxHashMap;
@@ -112,7 +112,7 @@ fn contract_tag(
                 "a team or person",
                 "@owner(team, contact=\"team@example.com\")",
             ) {
-                contract.owner = Some(Owner {
+                contract.owner = Some(ContractOwner {
                     name: text(&name).value,
                     contact: tag.text("contact").map(|contact| contact.value),
                 });
@@ -214,13 +214,13 @@ fn compatibility(cx: &mut LowerContext<'_>, tag: &TagNode) -> Compatibility {
 }
 
 /// The columns and policies of `@key` and `@unique`.
-fn set_key(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Key> {
+fn set_key(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<UniqueKey> {
     cx.check_args(tag, usize::MAX, &["duplicates", "order", "on_fail"]);
     let columns = cx.required_list(tag, "a column", &format!("@{}(column)", tag.name));
     let (duplicates, order) = (duplicates(cx, tag), tag.args.named("order").map(text));
     if let Some(order) = order
         .as_ref()
-        .filter(|_| duplicates == Duplicates::RejectAll)
+        .filter(|_| duplicates == DuplicatePolicy::RejectAll)
     {
         cx.unexpected(
             order.range,
@@ -229,7 +229,7 @@ fn set_key(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Key> {
         );
     }
     let order = order.map(|order| order.value);
-    let key = Key {
+    let key = UniqueKey {
         columns,
         primary: tag.name == "key",
         duplicates,
@@ -240,15 +240,15 @@ fn set_key(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Key> {
 }
 
 /// The `duplicates=` of `@key` and `@unique`.
-pub(super) fn duplicates(cx: &mut LowerContext<'_>, tag: &TagNode) -> Duplicates {
+pub(super) fn duplicates(cx: &mut LowerContext<'_>, tag: &TagNode) -> DuplicatePolicy {
     let value = tag.args.named("duplicates");
     value
         .and_then(|value| {
             cx.one_of(
                 value,
                 "value for `duplicates`",
-                &Duplicates::ALL,
-                Duplicates::as_str,
+                &DuplicatePolicy::ALL,
+                DuplicatePolicy::as_str,
             )
         })
         .unwrap_or_default()
@@ -281,14 +281,14 @@ fn rule(
     }
 
     let title = title.map_or_else(|| sql.clone(), |title| title.value);
-    contract.rules.push(Rule {
+    contract.rules.push(ContractRule {
         title,
         sql,
         on_fail,
     });
 }
 
-fn reference(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Reference> {
+fn reference(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<ForeignKey> {
     const EXAMPLE: &str = "@references(column, Contract.column)";
     cx.check_args(tag, 2, &["on_fail"]);
     let on_fail = cx.on_fail(tag);
@@ -305,7 +305,7 @@ fn reference(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Reference> {
         cx.invalid(&target, "column of a contract", EXAMPLE);
         return None;
     };
-    Some(Reference {
+    Some(ForeignKey {
         column: column.value,
         contract: contract.to_owned(),
         target: field.to_owned(),
@@ -325,13 +325,13 @@ fn freshness(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Freshness> {
     })
 }
 
-fn renamed(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Renamed> {
+fn renamed(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<RenamedField> {
     const EXAMPLE: &str = "@renamed_from(old, to=new, until=2027-03-31)";
     cx.check_args(tag, 1, &["to", "until"]);
     let from = cx.required(tag, "the old name", EXAMPLE)?;
     let until = until(cx, tag);
     let to = cx.required_named(tag, "to", "`to=`, the current name", EXAMPLE)?;
-    Some(Renamed {
+    Some(RenamedField {
         from: text(&from).value,
         to: text(&to).value,
         until,
@@ -339,14 +339,14 @@ fn renamed(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Renamed> {
 }
 
 /// `@accept` of a contract, or above a scenario or step.
-pub(super) fn accept(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Accept> {
+pub(super) fn accept(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<AcceptedChange> {
     const EXAMPLE: &str = "@accept(F004, on=field, until=2027-01-31, because=\"why\", by=\"@who\")";
     cx.check_args(tag, 1, &["on", "until", "because", "by"]);
     let rule = cx.required(tag, "the rule to accept", EXAMPLE)?;
     cx.required_named(tag, "until", "`until=`, a date", EXAMPLE)?;
     let because = cx.required_named(tag, "because", "`because=`, a reason", EXAMPLE)?;
     let by = cx.required_named(tag, "by", "`by=`, the responsible person", EXAMPLE)?;
-    Some(Accept {
+    Some(AcceptedChange {
         rule: text(&rule).value,
         on: tag.text("on").map(|field| field.value),
         until: until(cx, tag)?,

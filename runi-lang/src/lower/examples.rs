@@ -73,7 +73,7 @@ fn block(cx: &mut LowerContext<'_>, node: &SyntaxNode) -> Option<ExamplesBlock> 
         _ => None,
     };
     if let Some((what, help)) = missing.filter(|_| !cx.is_damaged(node.text_range())) {
-        cx.report(codes::incomplete_example(cx.place(title.range), what, help));
+        cx.report(codes::incomplete_example(cx.span(title.range), what, help));
     }
 
     Some(ExamplesBlock {
@@ -130,7 +130,7 @@ fn table(
         let column = Spanned::new(cell.value.unwrap_or_default(), cell.range);
         if column.value.is_empty() {
             cx.report(codes::expected(
-                cx.place(column.range),
+                cx.span(column.range),
                 "the column's name",
                 "write a name in each cell of the first row",
             ));
@@ -150,10 +150,10 @@ fn table(
             rows.push(row);
         } else {
             cx.report(codes::table_width(
-                cx.place(row.range),
+                cx.span(row.range),
                 row.cells.len(),
                 header.len(),
-                cx.place(first.text_range()),
+                cx.span(first.text_range()),
             ));
         }
     }

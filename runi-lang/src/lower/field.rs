@@ -8,7 +8,7 @@ use crate::ast::{ArgValue, ItemSpans, Spanned};
 use crate::syntax::tags::{TagPosition, positions_of};
 use crate::syntax::text::unquote;
 use crate::syntax::{SyntaxKind, SyntaxNode};
-use runi_model::contract::{Field, Key, Mask, ValueRange};
+use runi_model::contract::{Field, Mask, UniqueKey, ValueRange};
 
 /// Reads a field. A duplicate is reported and left out.
 pub(super) fn field(
@@ -69,7 +69,7 @@ fn field_tag(cx: &mut LowerContext<'_>, tag: &TagNode, field: &mut Field) {
         "unique" => {
             cx.check_args(tag, 0, &["duplicates", "on_fail"]);
             let (duplicates, on_fail) = (duplicates(cx, tag), cx.on_fail(tag));
-            field.rules.unique = Some(Key {
+            field.rules.unique = Some(UniqueKey {
                 columns: vec![field.name.clone()],
                 primary: false,
                 duplicates,

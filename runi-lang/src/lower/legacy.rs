@@ -11,7 +11,7 @@ use runi_model::diagnostics::syntax as codes;
 
 impl LowerContext<'_> {
     fn legacy(&mut self, what: &str, range: TextRange, new: &str) {
-        self.report(codes::legacy_spelling(self.place(range), what, range, new));
+        self.report(codes::legacy_spelling(self.span(range), what, range, new));
     }
 }
 

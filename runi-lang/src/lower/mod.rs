@@ -31,18 +31,18 @@ use std::sync::Arc;
 /// The contents of one file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoweredFile {
-    pub items: Items,
+    pub items: FileItems,
     /// The problems that parsing and lowering found.
     pub diagnostics: Vec<Diagnostic>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Items {
+pub enum FileItems {
     Contracts(ContractFile),
     Feature(Arc<FeatureFile>),
 }
 
-impl Items {
+impl FileItems {
     /// `None` for a contract file.
     #[must_use]
     pub fn feature(&self) -> Option<&Arc<FeatureFile>> {
@@ -70,14 +70,14 @@ pub fn read_model(path: &str, kind: FileKind, text: &str) -> LoweredFile {
         FileKind::Contract => {
             let (file, diagnostics) = contracts(path, &tree);
             LoweredFile {
-                items: Items::Contracts(file),
+                items: FileItems::Contracts(file),
                 diagnostics,
             }
         }
         FileKind::Feature => {
             let (file, diagnostics) = feature(path, &tree);
             LoweredFile {
-                items: Items::Feature(Arc::new(file)),
+                items: FileItems::Feature(Arc::new(file)),
                 diagnostics,
             }
         }
@@ -135,10 +135,10 @@ pub fn feature(path: &str, parse: &ParsedTree) -> (FeatureFile, Vec<Diagnostic>)
                     .find(|first| first.name.value == name.value)
                 {
                     cx.report(duplicate_scenario(
-                        cx.place(name.range),
+                        cx.span(name.range),
                         &name.value,
                         &slug(&name.value),
-                        cx.place(first.name.range),
+                        cx.span(first.name.range),
                     ));
                 }
                 file.spans
@@ -158,9 +158,9 @@ pub fn feature(path: &str, parse: &ParsedTree) -> (FeatureFile, Vec<Diagnostic>)
                     .find(|first| step_key(first) == step_key(&step))
                 {
                     cx.report(duplicate_step(
-                        cx.place(step.name.range),
+                        cx.span(step.name.range),
                         &name,
-                        cx.place(first.name.range),
+                        cx.span(first.name.range),
                     ));
                 }
                 file.spans

@@ -269,7 +269,7 @@ fn report_lone_backticks(cx: &mut LowerContext<'_>, parts: &[SyntaxToken]) {
                 prose.text_range().start() + TextSize::of(before),
                 TextSize::of('`'),
             );
-            cx.report(codes::lone_backtick(cx.place(range)));
+            cx.report(codes::lone_backtick(cx.span(range)));
         }
     }
 }

@@ -14,11 +14,11 @@ use crate::syntax::tags::TagPosition;
 use crate::syntax::text::unquote;
 use crate::workspace::herd::parse_cpu;
 use rowan::{TextRange, TextSize};
-use runi_model::contract::Accept;
+use runi_model::contract::AcceptedChange;
 use runi_model::diagnostics::nearest_word;
 use runi_model::diagnostics::syntax as codes;
 use runi_model::interval::IntervalUnit;
-use runi_model::ir::{AlertEvent, Priority, Resources, Retry, SyntheticNode};
+use runi_model::ir::{AlertEvent, ResourceRequest, RunPriority, ScenarioRetry, SyntheticNode};
 use runi_model::scalar::Duration;
 use runi_model::size::parse_bytes;
 
@@ -28,7 +28,7 @@ pub(super) struct TagsAbove {
     pub(super) module: ModuleTag,
     pub(super) herd: Option<Spanned<String>>,
     pub(super) labels: Vec<Spanned<String>>,
-    pub(super) accepted: Vec<Spanned<Accept>>,
+    pub(super) accepted: Vec<Spanned<AcceptedChange>>,
     module_range: Option<TextRange>,
 }
 
@@ -190,11 +190,11 @@ fn check_unnamed_args(cx: &mut LowerContext<'_>, tag: &TagNode, args: &TagArgs) 
         let diagnostic =
             match named.filter(|(name, _)| name.chars().all(|c| c.is_alphanumeric() || c == '_')) {
                 Some((name, after)) => {
-                    codes::unknown_argument(cx.place(value.range), &tag.name, text, None, &[])
+                    codes::unknown_argument(cx.span(value.range), &tag.name, text, None, &[])
                         .with_help(format!("write `{name}={after}`"))
                 }
                 None => codes::unknown_argument(
-                    cx.place(value.range),
+                    cx.span(value.range),
                     &tag.name,
                     text,
                     None,
@@ -224,7 +224,7 @@ pub(super) fn step_use(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<StepU
 
     for value in args.positional() {
         cx.report(codes::unknown_argument(
-            cx.place(value.range),
+            cx.span(value.range),
             "step",
             value.value.as_str(),
             None,
@@ -240,7 +240,7 @@ pub(super) fn step_use(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<StepU
             .find(|name| nearest_word(&name.value, ["name"]).is_some());
         match misspelled {
             Some(name) => cx.report(codes::unknown_argument(
-                cx.place(name.range),
+                cx.span(name.range),
                 "step",
                 &name.value,
                 Some("name"),
@@ -437,7 +437,7 @@ pub(super) fn interval(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spann
         .map(|unit| Spanned::new(unit, tag.range()))
 }
 
-pub(super) fn retry(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Retry>> {
+pub(super) fn retry(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<ScenarioRetry>> {
     cx.check_args(tag, 0, &["times", "backoff"]);
     let times = cx.required_named(tag, "times", "`times=`", "@retry(times=3, backoff=30s)")?;
     let times: Spanned<u32> = cx.number(&times, "number of attempts")?;
@@ -446,9 +446,9 @@ pub(super) fn retry(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<
         .named("backoff")
         .and_then(|value| cx.parsed(value, "duration"));
     Some(Spanned::new(
-        Retry {
+        ScenarioRetry {
             times: times.value,
-            backoff: backoff.map_or(Retry::BACKOFF, |backoff| backoff.value),
+            backoff: backoff.map_or(ScenarioRetry::BACKOFF, |backoff| backoff.value),
         },
         tag.range(),
     ))
@@ -460,7 +460,10 @@ pub(super) fn timeout(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanne
         .map(|duration| Spanned::new(duration.value, tag.range()))
 }
 
-pub(super) fn resources(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Resources>> {
+pub(super) fn resources(
+    cx: &mut LowerContext<'_>,
+    tag: &TagNode,
+) -> Option<Spanned<ResourceRequest>> {
     const NAMES: [&str; 4] = ["cpu", "memory", "priority", "executors"];
     cx.check_args(tag, 0, &NAMES);
     if NAMES.iter().all(|name| tag.args.named(name).is_none()) {
@@ -496,28 +499,28 @@ pub(super) fn resources(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Span
 
     let wanted = format!(
         "write a whole number from 1 to {}",
-        Resources::MAX_EXECUTORS
+        ResourceRequest::MAX_EXECUTORS
     );
     let parse_executors = |text: &str| {
         text.parse()
             .ok()
-            .filter(|count| *count <= Resources::MAX_EXECUTORS as u64)
+            .filter(|count| *count <= ResourceRequest::MAX_EXECUTORS as u64)
     };
     let executors = amount("executors", "number of executors", &wanted, parse_executors)
         .map(|count| count as usize);
 
     let priority = tag.args.named("priority").map(|value| {
-        let known = Priority::ALL
+        let known = RunPriority::ALL
             .iter()
             .find(|(name, _)| *name == value.value.as_str());
         if known.is_none() {
             cx.invalid(&text(value), "priority", "write `low`, `normal` or `high`");
         }
-        known.map_or_else(Priority::default, |(_, priority)| *priority)
+        known.map_or_else(RunPriority::default, |(_, priority)| *priority)
     });
 
     Some(Spanned::new(
-        Resources {
+        ResourceRequest {
             cpu_milli,
             memory,
             priority: priority.unwrap_or_default(),
@@ -575,7 +578,7 @@ pub(super) fn golden(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<GoldenT
     cx.check_repeated_args(&tag.args);
     for value in tag.args.positional() {
         cx.report(codes::unknown_argument(
-            cx.place(value.range),
+            cx.span(value.range),
             "golden",
             value.value.as_str(),
             None,

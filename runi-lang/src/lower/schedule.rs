@@ -6,7 +6,7 @@ use crate::ast::Spanned;
 use chrono_tz::{TZ_VARIANTS, Tz};
 use runi_model::diagnostics::cluster as codes;
 use runi_model::scalar::Duration;
-use runi_model::schedule::{Overlap, Schedule, Times, Trigger};
+use runi_model::schedule::{CronTimes, OverlapPolicy, Schedule, ScheduleTrigger};
 
 /// The start of 2026. A pattern has no year, so any day would do; the clock must not decide whether a file compiles.
 const ANY_DAY: i64 = 1_767_225_600;
@@ -27,7 +27,7 @@ pub(super) fn schedule(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spann
                 );
             }
             cx.choice(after, "value for `after`", &["inputs"])
-                .map(|_| Trigger::Inputs)
+                .map(|_| ScheduleTrigger::Inputs)
         }
         _ => {
             let example =
@@ -47,16 +47,20 @@ pub(super) fn schedule(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spann
         duration("catch_up", Schedule::CATCH_UP),
         duration("late", Schedule::LATE),
     );
-    let overlap = tag
-        .args
-        .named("overlap")
-        .and_then(|value| cx.one_of(value, "value for `overlap`", &Overlap::ALL, Overlap::as_str));
+    let overlap = tag.args.named("overlap").and_then(|value| {
+        cx.one_of(
+            value,
+            "value for `overlap`",
+            &OverlapPolicy::ALL,
+            OverlapPolicy::as_str,
+        )
+    });
 
     Some(Spanned::new(
         Schedule {
             trigger: trigger?,
             catch_up,
-            overlap: overlap.unwrap_or(Overlap::Wait),
+            overlap: overlap.unwrap_or(OverlapPolicy::Wait),
             late,
         },
         tag.range(),
@@ -67,7 +71,7 @@ fn cron(
     cx: &mut LowerContext<'_>,
     pattern: Spanned<String>,
     zone: Option<Spanned<String>>,
-) -> Option<Trigger> {
+) -> Option<ScheduleTrigger> {
     let zone = zone.map_or(Some(Tz::UTC), |name| {
         let known = name.value.parse().ok();
         if known.is_none() {
@@ -76,7 +80,7 @@ fn cron(
                 .map(|zone| zone.name().to_owned())
                 .collect();
             cx.report(codes::unknown_zone(
-                cx.place(name.range),
+                cx.span(name.range),
                 &name.value,
                 &names,
             ));
@@ -84,7 +88,7 @@ fn cron(
         known
     });
 
-    let place = cx.place(pattern.range);
+    let span = cx.span(pattern.range);
     // More spaces are not a change.
     let normal = pattern
         .value
@@ -92,11 +96,11 @@ fn cron(
         .collect::<Vec<_>>()
         .join(" ");
 
-    match Times::new(&normal, zone.unwrap_or(Tz::UTC)) {
-        Err(reason) => cx.report(codes::bad_cron(place, &reason.to_string())),
-        Ok(times) if times.after(ANY_DAY).is_none() => cx.report(codes::never_due(place, &normal)),
+    match CronTimes::new(&normal, zone.unwrap_or(Tz::UTC)) {
+        Err(reason) => cx.report(codes::bad_cron(span, &reason.to_string())),
+        Ok(times) if times.after(ANY_DAY).is_none() => cx.report(codes::never_due(span, &normal)),
         Ok(_) => {
-            return Some(Trigger::Cron {
+            return Some(ScheduleTrigger::Cron {
                 pattern: normal,
                 zone: zone?.name().to_owned(),
             });

@@ -12,7 +12,7 @@ use crate::syntax::tags::{TagPosition, positions_of};
 use crate::syntax::text::unquote;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use rowan::TextRange;
-use runi_model::contract::{OnFail, Release};
+use runi_model::contract::{OnFail, PrivacyRelease};
 use runi_model::ir::MinGroup;
 use runi_model::types::DataType;
 
@@ -170,13 +170,13 @@ pub(super) fn contract_name(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<
 }
 
 /// `@release` below a step of a scenario.
-pub(super) fn release(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Release>> {
+pub(super) fn release(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<PrivacyRelease>> {
     const EXAMPLE: &str = "@release(field, because=\"why\", by=\"@who\", until=2027-01-31)";
     cx.check_args(tag, 1, &["because", "by", "until"]);
     let field = cx.required(tag, "the sensitive field", EXAMPLE)?;
     let because = cx.required_named(tag, "because", "`because=`, a reason", EXAMPLE)?;
     let by = cx.required_named(tag, "by", "`by=`, the responsible person or role", EXAMPLE)?;
-    let release = Release {
+    let release = PrivacyRelease {
         field: text(&field).value,
         because: text(&because).value,
         by: text(&by).value,

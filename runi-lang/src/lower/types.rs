@@ -107,7 +107,7 @@ impl LowerContext<'_> {
     /// Reports an invalid type, unless the parser did, and returns [`DataType::Unknown`].
     fn bad_type(&mut self, range: TextRange, message: impl Into<String>, help: &str) -> DataType {
         if !self.is_damaged(range) {
-            self.report(codes::invalid_type(self.place(range), message, help));
+            self.report(codes::invalid_type(self.span(range), message, help));
         }
         DataType::Unknown
     }
@@ -202,7 +202,7 @@ impl LowerContext<'_> {
             _ => (name_range, near.to_owned(), synonym.is_some()),
         });
 
-        self.report(codes::unknown_type(self.place(name_range), name, fix));
+        self.report(codes::unknown_type(self.span(name_range), name, fix));
         DataType::Unknown
     }
 

@@ -2,7 +2,7 @@
 //!
 //! See the [text of the GDPR](https://eur-lex.europa.eu/eli/reg/2016/679/oj).
 
-use super::flow::{Exposure, FieldOutput, FieldReport};
+use super::flow::{FieldExposure, FieldOutput, FieldReport};
 use crate::check::labels_of;
 use crate::workspace::{Herd, ProcessingDetails, Workspace};
 use runi_model::contract::{Contract, Mask};
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 /// A processing activity, with everything that article 30(1) lists.
 #[derive(Debug, Serialize)]
-pub struct Activity {
+pub struct ProcessingActivity {
     /// The herd, or the workspace.
     pub name: String,
     /// The description of the herd.
@@ -29,7 +29,7 @@ pub struct Activity {
     pub categories: BTreeSet<String>,
     /// The roles that may read sensitive fields.
     pub readers: BTreeSet<ReaderRole>,
-    pub retention: Vec<Retention>,
+    pub retention: Vec<DatasetRetention>,
     /// The masks that protect the outputs.
     pub masks: BTreeSet<&'static str>,
 }
@@ -42,7 +42,7 @@ pub struct ReaderRole {
 
 /// How long a dataset is kept.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Retention {
+pub struct DatasetRetention {
     pub contract: String,
     pub days: Option<u64>,
 }
@@ -51,7 +51,7 @@ pub(super) fn activities(
     workspace: &Workspace,
     pipelines: &[Pipeline],
     fields: &[FieldReport],
-) -> Vec<Activity> {
+) -> Vec<ProcessingActivity> {
     let herds: BTreeSet<Option<&str>> = pipelines
         .iter()
         .map(|pipeline| pipeline.herd.as_deref())
@@ -68,13 +68,13 @@ pub(super) fn activities(
                 workspace.herd_path(name)?,
             ))
         });
-        Activity::new(workspace, herd, &slugs, fields)
+        ProcessingActivity::new(workspace, herd, &slugs, fields)
     };
 
     herds.into_iter().map(activity).collect()
 }
 
-impl Activity {
+impl ProcessingActivity {
     /// `herd` comes with its file, and `slugs` are its scenarios.
     fn new(
         workspace: &Workspace,
@@ -122,7 +122,7 @@ fn readers<'o>(
     outputs: impl Iterator<Item = &'o FieldOutput>,
 ) -> BTreeSet<ReaderRole> {
     let roles = outputs.filter_map(|output| match &output.exposure {
-        Exposure::Readable { roles, .. } => Some(roles),
+        FieldExposure::Readable { roles, .. } => Some(roles),
         _ => None,
     });
     let members = |role: &str| -> Vec<String> {
@@ -144,14 +144,14 @@ fn readers<'o>(
 
 fn mask(output: &FieldOutput) -> Option<&'static str> {
     match &output.exposure {
-        Exposure::Masked { mask } => Some(mask.name()),
-        Exposure::Quarantine { raw: false } => Some(Mask::Redact.name()),
+        FieldExposure::Masked { mask } => Some(mask.name()),
+        FieldExposure::Quarantine { raw: false } => Some(Mask::Redact.name()),
         _ => None,
     }
 }
 
 /// The limits of all contracts with sensitive fields that these scenarios use.
-fn retention(workspace: &Workspace, slugs: &BTreeSet<&str>) -> Vec<Retention> {
+fn retention(workspace: &Workspace, slugs: &BTreeSet<&str>) -> Vec<DatasetRetention> {
     let facts: Vec<_> = workspace
         .scenarios()
         .map(|(_, facts)| facts)
@@ -176,7 +176,7 @@ fn retention(workspace: &Workspace, slugs: &BTreeSet<&str>) -> Vec<Retention> {
                     .any(|facts| facts.contracts.contains(&contract.name))
         });
 
-    used.map(|contract| Retention {
+    used.map(|contract| DatasetRetention {
         contract: contract.name.clone(),
         days: contract.retention.map(|limit| limit.ms / 86_400_000),
     })

@@ -2,9 +2,9 @@
 
 use crate::check::labels_of;
 use crate::workspace::Workspace;
-use runi_model::contract::{Classification, Contract, Field, Mask, Release};
+use runi_model::contract::{Classification, Contract, Field, Mask, PrivacyRelease};
 use runi_model::glob::{matcher, parents, trim_path};
-use runi_model::ir::{ColumnLineage, Pipeline, Route, SinkNode};
+use runi_model::ir::{ColumnLineage, Pipeline, RowRoute, SinkNode};
 use runi_model::sql::Influence;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ pub struct FieldOutput {
     /// The path or address.
     pub output: String,
     pub column: String,
-    pub exposure: Exposure,
+    pub exposure: FieldExposure,
     /// The output of another scenario, from which this one has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub via: Option<String>,
@@ -38,7 +38,7 @@ pub struct FieldOutput {
 /// What an output shows about a sensitive field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
-pub enum Exposure {
+pub enum FieldExposure {
     Masked {
         mask: Mask,
     },
@@ -48,7 +48,7 @@ pub enum Exposure {
         classification: Option<Classification>,
     },
     /// What a step computed from it.
-    Released(Release),
+    Released(PrivacyRelease),
     /// Whether the field has a value, or how many have one.
     Presence,
     /// Invalid rows, with sensitive cells as `***`, or as they were read.
@@ -57,7 +57,7 @@ pub enum Exposure {
     },
 }
 
-impl Exposure {
+impl FieldExposure {
     /// What is left of a value that already was like this in another output.
     fn after(self, earlier: Option<&Self>) -> Self {
         let is_erased = matches!(&self, Self::Masked { mask } if mask.erases_value())
@@ -129,7 +129,7 @@ fn labeled_outputs(pipeline: &Pipeline, known: &BTreeSet<(String, String)>) -> V
     for sink in pipeline
         .sinks
         .iter()
-        .filter(|sink| sink.route != Route::Invalid)
+        .filter(|sink| sink.route != RowRoute::Invalid)
     {
         let Some(contract) = sink.contract.as_deref().map(|binding| &binding.contract) else {
             continue;
@@ -148,7 +148,7 @@ fn labeled_outputs(pipeline: &Pipeline, known: &BTreeSet<(String, String)>) -> V
 
             let exposure = column.mask.clone().map_or_else(
                 || readable(sink, &column.name),
-                |mask| Exposure::Masked { mask },
+                |mask| FieldExposure::Masked { mask },
             );
             report.scenarios.insert(pipeline.slug.clone());
             report
@@ -206,7 +206,7 @@ struct FieldFlowStep {
     view: String,
     column: String,
     /// What the source has of it. `None` for the value itself.
-    earlier: Option<Exposure>,
+    earlier: Option<FieldExposure>,
     via: Option<String>,
 }
 
@@ -234,13 +234,13 @@ fn follow(
         let has_quarantine = pipeline
             .sinks
             .iter()
-            .any(|sink| sink.route == Route::Invalid);
+            .any(|sink| sink.route == RowRoute::Invalid);
         if pipeline.raw_quarantine && !has_quarantine {
             let (scenario, output) = (
                 pipeline.slug.clone(),
                 format!(".runi/quarantine/{}", pipeline.slug),
             );
-            let exposure = Exposure::Quarantine { raw: true }.after(step.earlier.as_ref());
+            let exposure = FieldExposure::Quarantine { raw: true }.after(step.earlier.as_ref());
             report.outputs.push(FieldOutput {
                 scenario,
                 output,
@@ -251,8 +251,8 @@ fn follow(
         }
 
         for sink in &pipeline.sinks {
-            if sink.route == Route::Invalid {
-                let exposure = Exposure::Quarantine {
+            if sink.route == RowRoute::Invalid {
+                let exposure = FieldExposure::Quarantine {
                     raw: pipeline.raw_quarantine,
                 }
                 .after(step.earlier.as_ref());
@@ -314,7 +314,7 @@ fn output(
     pipeline: &Pipeline,
     sink: &SinkNode,
     column: &str,
-    exposure: Exposure,
+    exposure: FieldExposure,
     via: Option<String>,
 ) -> FieldOutput {
     FieldOutput {
@@ -334,19 +334,19 @@ fn exposure(
     column: &ColumnLineage,
     influence: Influence,
     field: &str,
-) -> Exposure {
+) -> FieldExposure {
     if let Some(mask) = &column.mask {
-        return Exposure::Masked { mask: mask.clone() };
+        return FieldExposure::Masked { mask: mask.clone() };
     }
     if influence == Influence::Count {
-        return Exposure::Presence;
+        return FieldExposure::Presence;
     }
 
     let facts = workspace
         .scenarios()
         .map(|(_, facts)| facts)
         .find(|facts| facts.slug == pipeline.slug);
-    let is_released = |release: &&Release| release.field.rsplit('.').next() == Some(field);
+    let is_released = |release: &&PrivacyRelease| release.field.rsplit('.').next() == Some(field);
     let release = facts
         .into_iter()
         .flat_map(|facts| &facts.releases)
@@ -354,15 +354,15 @@ fn exposure(
         .find(is_released);
 
     match release.filter(|_| influence != Influence::Identity) {
-        Some(release) => Exposure::Released(release.clone()),
+        Some(release) => FieldExposure::Released(release.clone()),
         None => readable(sink, &column.column),
     }
 }
 
-fn readable(sink: &SinkNode, column: &str) -> Exposure {
+fn readable(sink: &SinkNode, column: &str) -> FieldExposure {
     let contract = sink.contract.as_deref().map(|binding| &binding.contract);
     let field = contract.and_then(|contract| Some((contract, contract.field(column)?)));
-    Exposure::Readable {
+    FieldExposure::Readable {
         roles: field
             .map(|(_, field)| field.sensitivity.access.clone())
             .unwrap_or_default(),

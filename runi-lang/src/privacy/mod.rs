@@ -6,10 +6,10 @@
 mod activity;
 mod flow;
 
-pub use activity::{Activity, ReaderRole, Retention};
-pub use flow::{Exposure, FieldOutput, FieldReport};
+pub use activity::{DatasetRetention, ProcessingActivity, ReaderRole};
+pub use flow::{FieldExposure, FieldOutput, FieldReport};
 
-use crate::workspace::{Report, Workspace};
+use crate::workspace::{CheckReport, Workspace};
 use runi_model::diagnostics::privacy::ROWS_CHOSEN_BY_SENSITIVE;
 use runi_model::ir::Pipeline;
 use runi_model::scalar::Date;
@@ -21,7 +21,7 @@ pub struct PrivacyReport {
     pub environment: String,
     pub date: Date,
     /// One for each herd, and one for the scenarios without a herd.
-    pub activities: Vec<Activity>,
+    pub activities: Vec<ProcessingActivity>,
     /// The sensitive fields that scenarios read or write.
     pub fields: Vec<FieldReport>,
     /// What readers of outputs can work out from the choice of rows.
@@ -39,14 +39,19 @@ pub struct InferenceRisk {
 impl PrivacyReport {
     /// `pipelines` are those of all valid scenarios, and `report` is the result of the check.
     #[must_use]
-    pub fn new(workspace: &Workspace, pipelines: &[Pipeline], report: &Report, date: Date) -> Self {
+    pub fn new(
+        workspace: &Workspace,
+        pipelines: &[Pipeline],
+        report: &CheckReport,
+        date: Date,
+    ) -> Self {
         let fields = flow::fields(workspace, pipelines);
         let found = report
             .diagnostics
             .iter()
             .filter(|found| found.code == ROWS_CHOSEN_BY_SENSITIVE.id);
         let inference = |found: &runi_model::diagnostic::Diagnostic| InferenceRisk {
-            path: found.place.path.clone(),
+            path: found.span.path.clone(),
             message: found.message.clone(),
             note: found.notes.first().cloned().unwrap_or_default(),
         };

@@ -2,7 +2,7 @@
 
 use super::problem::SyntaxProblem;
 use rowan::{TextRange, TextSize};
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::syntax as codes;
 use std::borrow::Cow;
 
@@ -15,14 +15,14 @@ pub const MAX_BYTES: usize = 8 * 1024 * 1024;
 pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<SyntaxProblem>) {
     let reject = |diagnostic| (Cow::Borrowed(""), Some(SyntaxProblem::new(diagnostic)));
     if bytes.len() > MAX_BYTES {
-        return reject(codes::file_too_large(Place::file(""), bytes.len()));
+        return reject(codes::file_too_large(DiagnosticSpan::file(""), bytes.len()));
     }
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        return reject(codes::binary_file(Place::file(""), "it is UTF-16"));
+        return reject(codes::binary_file(DiagnosticSpan::file(""), "it is UTF-16"));
     }
     if bytes.contains(&0) {
         return reject(codes::binary_file(
-            Place::file(""),
+            DiagnosticSpan::file(""),
             "it contains zero bytes",
         ));
     }
@@ -33,7 +33,7 @@ pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<SyntaxProblem>) {
             // Everything before the invalid byte is valid, so the offset is the same in the repaired text.
             let at = u32::try_from(error.valid_up_to()).unwrap_or(u32::MAX);
             let range = TextRange::at(TextSize::new(at), TextSize::of('\u{fffd}'));
-            let problem = SyntaxProblem::new(codes::not_utf8(Place::range("", range), at));
+            let problem = SyntaxProblem::new(codes::not_utf8(DiagnosticSpan::range("", range), at));
             (String::from_utf8_lossy(bytes), Some(problem))
         }
     }

@@ -26,18 +26,18 @@ impl SyntaxProblem {
     /// An empty range at 0 for a problem of the whole text.
     #[must_use]
     pub fn range(&self) -> TextRange {
-        self.0.place.text_range().unwrap_or_default()
+        self.0.span.text_range().unwrap_or_default()
     }
 
     /// The problem as a diagnostic of the file at `path`.
     #[must_use]
     pub fn into_diagnostic(mut self, path: &str) -> Diagnostic {
-        path.clone_into(&mut self.0.place.path);
+        path.clone_into(&mut self.0.span.path);
         for edit in self.0.fixes.iter_mut().flat_map(|fix| &mut fix.edits) {
             path.clone_into(&mut edit.path);
         }
         for label in &mut self.0.labels {
-            path.clone_into(&mut label.place.path);
+            path.clone_into(&mut label.span.path);
         }
         self.0
     }

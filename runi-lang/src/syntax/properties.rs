@@ -4,7 +4,7 @@
 
 use super::{FileKind, MAX_PROBLEMS, decode, fmt, parse};
 use crate::ast::ItemSpans;
-use crate::lower::{Items, read_model};
+use crate::lower::{FileItems, read_model};
 use rowan::TextRange;
 
 /// An invariant of the parser or formatter that an input violates.
@@ -70,7 +70,7 @@ pub fn lowers(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
             .flat_map(|fix| &fix.edits)
             .map(|edit| edit.range);
         if let Some(range) = diagnostic
-            .place
+            .span
             .text_range()
             .into_iter()
             .chain(edits)
@@ -127,8 +127,8 @@ fn meaning(text: &str, kind: FileKind) -> String {
         .collect();
     codes.sort_unstable();
     match &mut model.items {
-        Items::Contracts(file) => file.spans = ItemSpans::default(),
-        Items::Feature(file) => std::sync::Arc::make_mut(file).spans = ItemSpans::default(),
+        FileItems::Contracts(file) => file.spans = ItemSpans::default(),
+        FileItems::Feature(file) => std::sync::Arc::make_mut(file).spans = ItemSpans::default(),
     }
     without_layout(&format!("{:?} {codes:?}", model.items))
 }

@@ -2,7 +2,7 @@
 //!
 //! Paths are relative to the root, use `/`, and never leave the root. Listings are sorted, so that results are the same on every machine.
 
-use super::manifest::{Manifest, PACKAGES};
+use super::manifest::{PACKAGES, WorkspaceManifest};
 use crate::syntax::FileKind;
 use globset::{Glob, GlobSet, GlobSetBuilder};
 use runi_model::diagnostic::Diagnostic;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub const MAX_DEPTH: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Role {
+pub enum FileRole {
     /// `*.contract`.
     Contract,
     /// `*.dsl`.
@@ -24,7 +24,7 @@ pub enum Role {
     Herd,
 }
 
-impl Role {
+impl FileRole {
     /// By the extension of `path`; `None` when the compiler does not read the file.
     #[must_use]
     pub fn of(path: &str) -> Option<Self> {
@@ -49,7 +49,7 @@ impl Role {
 
 /// Metadata that shows that a file is unchanged without reading it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Stat {
+pub struct FileStat {
     /// In bytes.
     pub size: u64,
     /// Nanoseconds since 1970; 0 when unknown.
@@ -58,35 +58,35 @@ pub struct Stat {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct FileEntry {
     /// Relative to the root, with `/`.
     pub path: Arc<str>,
-    pub role: Role,
-    pub stat: Stat,
+    pub role: FileRole,
+    pub stat: FileStat,
 }
 
 /// Decides which files belong to the workspace.
 #[derive(Debug, Clone)]
-pub struct Scope {
-    roots: Vec<(String, Role)>,
+pub struct WorkspaceScope {
+    roots: Vec<(String, FileRole)>,
     exclude: GlobSet,
     /// The source of `exclude`.
     patterns: Vec<String>,
 }
 
-impl PartialEq for Scope {
+impl PartialEq for WorkspaceScope {
     fn eq(&self, other: &Self) -> bool {
         self.roots == other.roots && self.patterns == other.patterns
     }
 }
 
-impl Scope {
+impl WorkspaceScope {
     #[must_use]
-    pub fn of(manifest: &Manifest) -> Self {
+    pub fn of(manifest: &WorkspaceManifest) -> Self {
         let own = [
-            (&manifest.contracts, Role::Contract),
-            (&manifest.features, Role::Feature),
-            (&manifest.herds, Role::Herd),
+            (&manifest.contracts, FileRole::Contract),
+            (&manifest.features, FileRole::Feature),
+            (&manifest.herds, FileRole::Herd),
         ]
         .into_iter()
         .flat_map(|(paths, role)| paths.iter().map(move |path| (normal(path), role)));
@@ -94,8 +94,12 @@ impl Scope {
             .packages
             .keys()
             .map(|name| format!("{PACKAGES}/{name}"));
-        let packages =
-            packages.flat_map(|path| [(path.clone(), Role::Contract), (path, Role::Feature)]);
+        let packages = packages.flat_map(|path| {
+            [
+                (path.clone(), FileRole::Contract),
+                (path, FileRole::Feature),
+            ]
+        });
         let roots = own.chain(packages).collect();
 
         let mut exclude = GlobSetBuilder::new();
@@ -130,8 +134,8 @@ impl Scope {
 
     /// The role of a file, if it belongs to the workspace.
     #[must_use]
-    pub fn role(&self, path: &str) -> Option<Role> {
-        let role = Role::of(path)?;
+    pub fn role(&self, path: &str) -> Option<FileRole> {
+        let role = FileRole::of(path)?;
         let inside = self
             .roots
             .iter()
@@ -171,13 +175,13 @@ pub trait FileTree: Send + Sync + std::fmt::Debug {
     ///
     /// # Errors
     /// When the tree itself cannot be listed.
-    fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>>;
+    fn list(&self, scope: &WorkspaceScope) -> io::Result<Vec<FileEntry>>;
 
     /// The paths of [`Self::list`]. In a commit, they are much cheaper than the sizes.
     ///
     /// # Errors
     /// As [`Self::list`].
-    fn paths(&self, scope: &Scope) -> io::Result<Vec<Arc<str>>> {
+    fn paths(&self, scope: &WorkspaceScope) -> io::Result<Vec<Arc<str>>> {
         Ok(self
             .list(scope)?
             .into_iter()
@@ -195,7 +199,7 @@ pub trait FileTree: Send + Sync + std::fmt::Debug {
     }
 
     /// `None` when there is no such file or directory.
-    fn stat(&self, path: &str) -> Option<Stat>;
+    fn stat(&self, path: &str) -> Option<FileStat>;
 
     /// The sorted names in a directory; empty when it does not exist. `""` is the root.
     fn names(&self, dir: &str) -> Vec<String>;
@@ -208,7 +212,7 @@ pub trait FileTree: Send + Sync + std::fmt::Debug {
 
     /// Files with a Runi extension outside the directories where such files are read, sorted. They are probably misplaced. Trees
     /// that contain only the files of the workspace return nothing.
-    fn misplaced(&self, _scope: &Scope) -> Vec<String> {
+    fn misplaced(&self, _scope: &WorkspaceScope) -> Vec<String> {
         Vec::new()
     }
 

@@ -1,7 +1,7 @@
 //! Applies fixes. The edits of a fix are applied together or not at all, never overlap, and never introduce a new error.
 
-use super::{FileTree, OpenError, Report, Workspace};
-use runi_model::diagnostic::{Applicability, Diagnostic, Edit, Fix};
+use super::{CheckReport, FileTree, OpenError, Workspace};
+use runi_model::diagnostic::{Applicability, Diagnostic, FileEdit, Fix};
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,9 +48,9 @@ fn chosen(diagnostics: &[Diagnostic], safe_only: bool) -> (Vec<&Fix>, usize) {
 /// Applies fixes; `text` returns the current text of a file.
 fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> AppliedFixes {
     let mut changes = AppliedFixes::default();
-    let mut taken: BTreeMap<&str, Vec<&Edit>> = BTreeMap::new();
+    let mut taken: BTreeMap<&str, Vec<&FileEdit>> = BTreeMap::new();
     for fix in fixes {
-        let known = |edit: &Edit| {
+        let known = |edit: &FileEdit| {
             taken
                 .get(edit.path.as_str())
                 .is_some_and(|others| others.contains(&edit))
@@ -60,7 +60,7 @@ fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> AppliedFixe
             continue;
         }
 
-        let clashes = |edit: &Edit| {
+        let clashes = |edit: &FileEdit| {
             taken
                 .get(edit.path.as_str())
                 .is_some_and(|others| others.iter().any(|other| overlap(edit, other)))
@@ -109,12 +109,12 @@ pub(crate) fn with_safe_fixes(
 }
 
 /// Whether two edits exclude each other. Two insertions at the same offset do, because their order is unknown.
-fn overlap(a: &Edit, b: &Edit) -> bool {
+fn overlap(a: &FileEdit, b: &FileEdit) -> bool {
     a.range.start() == b.range.start()
         || (a.range.start() < b.range.end() && b.range.start() < a.range.end())
 }
 
-fn rewrite(before: &str, edits: &[&Edit]) -> Option<String> {
+fn rewrite(before: &str, edits: &[&FileEdit]) -> Option<String> {
     let mut after = String::with_capacity(before.len());
     let mut at = 0;
     for edit in edits {
@@ -138,7 +138,7 @@ impl Workspace {
     /// When the workspace cannot be read.
     pub fn fix(
         &self,
-        report: &Report,
+        report: &CheckReport,
         safe_only: bool,
         engine: impl Fn() -> Arc<dyn SqlEngine>,
     ) -> Result<AppliedFixes, OpenError> {
@@ -216,7 +216,7 @@ pub(crate) fn has_no_new_errors(before: &[Diagnostic], after: &[Diagnostic]) -> 
             .filter(|diagnostic| diagnostic.is_error())
         {
             *counts
-                .entry((&diagnostic.place.path, &diagnostic.code))
+                .entry((&diagnostic.span.path, &diagnostic.code))
                 .or_default() += sign;
         }
     }
@@ -231,7 +231,10 @@ struct PatchedTree {
 }
 
 impl FileTree for PatchedTree {
-    fn list(&self, scope: &super::files::Scope) -> std::io::Result<Vec<super::files::Entry>> {
+    fn list(
+        &self,
+        scope: &super::files::WorkspaceScope,
+    ) -> std::io::Result<Vec<super::files::FileEntry>> {
         self.below.list(scope)
     }
 
@@ -242,7 +245,7 @@ impl FileTree for PatchedTree {
         }
     }
 
-    fn stat(&self, path: &str) -> Option<super::files::Stat> {
+    fn stat(&self, path: &str) -> Option<super::files::FileStat> {
         self.below.stat(path)
     }
 
@@ -254,12 +257,12 @@ impl FileTree for PatchedTree {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use runi_model::diagnostic::{Place, TextRange};
+    use runi_model::diagnostic::{DiagnosticSpan, TextRange};
     use runi_model::diagnostics::workspace::INVALID_TOML;
 
     fn fixing(at: std::ops::Range<u32>, text: &str, applicability: Applicability) -> Diagnostic {
         let range = TextRange::new(at.start.into(), at.end.into());
-        Diagnostic::new(&INVALID_TOML, Place::range("a.dsl", range), "x").with_fix(
+        Diagnostic::new(&INVALID_TOML, DiagnosticSpan::range("a.dsl", range), "x").with_fix(
             applicability,
             text,
             range,

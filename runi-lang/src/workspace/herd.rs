@@ -5,7 +5,7 @@ use super::manifest::{is_secret_reference, read_inference, read_keys};
 use super::permission::Permission;
 use super::processing::ProcessingDetails;
 use super::toml_reader::{TomlReader, span_of};
-use runi_model::diagnostic::{Diagnostic, Place, TextRange};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange};
 use runi_model::diagnostics::workspace as problems;
 use runi_model::size::parse_bytes;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ pub struct Herd {
     pub name: String,
     /// Its purpose.
     pub doc: String,
-    pub quotas: Quotas,
+    pub quotas: HerdQuotas,
     #[serde(default)]
     pub budget: CostBudget,
     /// Members and permissions by role.
@@ -52,7 +52,7 @@ pub struct Herd {
 
 /// Upper limits; `None` means the limit of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Quotas {
+pub struct HerdQuotas {
     /// In thousandths of a core.
     pub cpu_milli: Option<u64>,
     pub memory_bytes: Option<u64>,
@@ -73,7 +73,7 @@ pub struct HerdRole {
 /// The isolation of slices from each other.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct SliceIsolation {
-    pub network: Network,
+    pub network: NetworkPolicy,
     /// The labels that a node must have.
     pub nodes: BTreeMap<String, String>,
     /// The taints of nodes that do not keep its scenarios away.
@@ -86,7 +86,7 @@ pub struct SliceIsolation {
 /// What slices can reach.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Network {
+pub enum NetworkPolicy {
     #[default]
     Nothing,
     /// Only these hosts, with their ports, such as `db.example.com:5432`.
@@ -144,9 +144,11 @@ pub fn read(path: &str, text: &str) -> ParsedHerd {
 
     let name = reader.string(&root, "name");
     if name.is_none() && !root.contains_key("name") && reader.problems.is_empty() {
-        reader
-            .problems
-            .push(problems::missing_key(Place::file(path), "name", "a herd"));
+        reader.problems.push(problems::missing_key(
+            DiagnosticSpan::file(path),
+            "name",
+            "a herd",
+        ));
     }
 
     let mut herd = Herd {
@@ -185,7 +187,7 @@ pub fn read(path: &str, text: &str) -> ParsedHerd {
         } else {
             reader
                 .problems
-                .push(problems::literal_secret(reader.place(&secret), "secrets"));
+                .push(problems::literal_secret(reader.span(&secret), "secrets"));
         }
     }
 
@@ -209,10 +211,10 @@ pub fn read(path: &str, text: &str) -> ParsedHerd {
     }
 }
 
-fn read_network(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Network {
+fn read_network(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> NetworkPolicy {
     match table.get("network").map(|value| value.get_ref()) {
-        None | Some(DeValue::Boolean(false)) => Network::Nothing,
-        Some(DeValue::Boolean(true)) => Network::Everything,
+        None | Some(DeValue::Boolean(false)) => NetworkPolicy::Nothing,
+        Some(DeValue::Boolean(true)) => NetworkPolicy::Everything,
         Some(_) => {
             let is_host = |text: &str| {
                 let is_name = |host: &str| {
@@ -241,7 +243,7 @@ fn read_network(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Network {
             }
 
             let mut known = BTreeSet::new();
-            Network::Hosts(
+            NetworkPolicy::Hosts(
                 hosts
                     .into_iter()
                     .map(toml::Spanned::into_inner)
@@ -252,7 +254,7 @@ fn read_network(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Network {
     }
 }
 
-fn read_quotas(reader: &mut TomlReader<'_>, root: &DeTable<'_>, quotas: &mut Quotas) {
+fn read_quotas(reader: &mut TomlReader<'_>, root: &DeTable<'_>, quotas: &mut HerdQuotas) {
     let Some(table) = reader.section(root, "quotas", &["cpu", "memory", "io", "slices"]) else {
         return;
     };
@@ -463,11 +465,14 @@ raw_quarantine = true
 
         assert_eq!(
             [read("false"), read("true")],
-            [(Network::Nothing, 0), (Network::Everything, 0)]
+            [(NetworkPolicy::Nothing, 0), (NetworkPolicy::Everything, 0)]
         );
         assert_eq!(
             read("[\"db.example.com:5432\"]"),
-            (Network::Hosts(vec!["db.example.com:5432".to_owned()]), 0)
+            (
+                NetworkPolicy::Hosts(vec!["db.example.com:5432".to_owned()]),
+                0
+            )
         );
 
         for wrong in [
@@ -477,7 +482,11 @@ raw_quarantine = true
             "[\"a:0\"]",
             "7",
         ] {
-            assert_eq!(read(wrong), (Network::Hosts(Vec::new()), 1), "{wrong}");
+            assert_eq!(
+                read(wrong),
+                (NetworkPolicy::Hosts(Vec::new()), 1),
+                "{wrong}"
+            );
         }
     }
 
@@ -492,7 +501,7 @@ raw_quarantine = true
     fn an_invalid_amount_is_reported_at_its_place() {
         let text = "name = \"a\"\n[quotas]\nmemory = \"lots\"\n";
         let reading = read("herds/a.herd", text);
-        let range = reading.diagnostics[0].place.text_range().unwrap();
+        let range = reading.diagnostics[0].span.text_range().unwrap();
         assert_eq!(
             (reading.diagnostics[0].code.as_str(), &text[range]),
             ("E0603", "\"lots\"")

@@ -1,7 +1,7 @@
 //! `Runi.lock`: the exact revision and the content of each package.
 
-use super::manifest::Manifest;
-use runi_model::diagnostic::{Diagnostic, Place};
+use super::manifest::WorkspaceManifest;
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::workspace as problems;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -14,14 +14,14 @@ const VERSION: u32 = 1;
 /// The content of `Runi.lock`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Lock {
+pub struct PackageLock {
     version: u32,
     /// Sorted by name.
     #[serde(default, rename = "package")]
     pub packages: Vec<LockedPackage>,
 }
 
-impl Default for Lock {
+impl Default for PackageLock {
     fn default() -> Self {
         Self {
             version: VERSION,
@@ -87,7 +87,7 @@ pub fn content_of(files: &BTreeMap<String, Vec<u8>>) -> String {
     )
 }
 
-impl Lock {
+impl PackageLock {
     /// Reads the text of the file. Without a file, there are no packages.
     ///
     /// # Errors
@@ -138,24 +138,25 @@ impl Lock {
 /// Compares the lock with the packages of the manifest and with their files. `content` returns the hash of a package's files, and
 /// `None` if there are none.
 pub(super) fn verify(
-    lock: &Lock,
-    manifest: &Manifest,
+    lock: &PackageLock,
+    manifest: &WorkspaceManifest,
     content: impl Fn(&str) -> Option<String>,
 ) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
-    let place = || Place::file(FILE);
+    let span = || DiagnosticSpan::file(FILE);
 
     for (name, source) in &manifest.packages {
         match lock.packages.iter().find(|package| package.name == *name) {
-            None if content(name).is_none() => {
-                diagnostics.push(problems::package_not_fetched(Manifest::place(), name))
-            }
+            None if content(name).is_none() => diagnostics.push(problems::package_not_fetched(
+                WorkspaceManifest::span(),
+                name,
+            )),
             None => {
                 let reason = format!(
                     "the lock does not have it, although there are files in `packages/{name}`"
                 );
                 diagnostics.push(problems::stale_lock(
-                    place(),
+                    span(),
                     name,
                     &reason,
                     &format!("run `runi update {name}` to replace them"),
@@ -167,7 +168,7 @@ pub(super) fn verify(
                     locked.source
                 );
                 diagnostics.push(problems::stale_lock(
-                    place(),
+                    span(),
                     name,
                     &reason,
                     &format!("run `runi update {name}`"),
@@ -178,7 +179,7 @@ pub(super) fn verify(
                     "run `runi update --locked {name}` to restore them; change the package itself, or copy what you need"
                 );
                 diagnostics.push(problems::stale_lock(
-                    place(),
+                    span(),
                     name,
                     &format!("the files in `packages/{name}` were changed"),
                     &help,
@@ -198,7 +199,7 @@ pub(super) fn verify(
             locked.name
         );
         diagnostics.push(problems::stale_lock(
-            place(),
+            span(),
             &locked.name,
             "the manifest does not have it",
             &help,
@@ -232,8 +233,8 @@ mod tests {
         let source = |tag: &str| {
             PackageSource::git("../a".to_owned(), Some(tag.to_owned()), None, None, None).unwrap()
         };
-        let mut manifest = Manifest::default();
-        let codes = |lock: &Lock, manifest: &Manifest| -> Vec<String> {
+        let mut manifest = WorkspaceManifest::default();
+        let codes = |lock: &PackageLock, manifest: &WorkspaceManifest| -> Vec<String> {
             verify(lock, manifest, |name| {
                 (name == "a").then(|| "blake3:1".to_owned())
             })
@@ -242,14 +243,14 @@ mod tests {
             .collect()
         };
 
-        assert!(codes(&Lock::default(), &manifest).is_empty());
+        assert!(codes(&PackageLock::default(), &manifest).is_empty());
         manifest.packages.insert("a".to_owned(), source("v2"));
         // Files without a lock could have been changed by anybody.
-        assert_eq!(codes(&Lock::default(), &manifest), ["E0616"]);
+        assert_eq!(codes(&PackageLock::default(), &manifest), ["E0616"]);
 
-        let mut unfetched = Manifest::default();
+        let mut unfetched = WorkspaceManifest::default();
         unfetched.packages.insert("c".to_owned(), source("v2"));
-        assert_eq!(codes(&Lock::default(), &unfetched), ["W0619"]);
+        assert_eq!(codes(&PackageLock::default(), &unfetched), ["W0619"]);
 
         for (locked, expected) in [
             (package("a", &source("v2"), "blake3:1"), &[][..]),
@@ -257,9 +258,9 @@ mod tests {
             (package("a", &source("v2"), "blake3:2"), &["E0616"]),
             (package("b", &source("v2"), "blake3:1"), &["E0616", "E0616"]),
         ] {
-            let mut lock = Lock::default();
+            let mut lock = PackageLock::default();
             lock.set(locked);
-            assert_eq!(Lock::read(Some(&lock.to_text())).unwrap(), lock);
+            assert_eq!(PackageLock::read(Some(&lock.to_text())).unwrap(), lock);
             assert_eq!(codes(&lock, &manifest), expected);
         }
     }
@@ -272,7 +273,11 @@ mod tests {
             "version = 1\n[[package]]\nname = \"a\"",
             "[",
         ] {
-            assert_eq!(Lock::read(Some(text)).unwrap_err().code, "E0616", "{text}");
+            assert_eq!(
+                PackageLock::read(Some(text)).unwrap_err().code,
+                "E0616",
+                "{text}"
+            );
         }
     }
 }

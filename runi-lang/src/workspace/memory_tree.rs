@@ -1,6 +1,6 @@
 //! Files in memory.
 
-use super::files::{Entry, FileTree, Scope, Stat, is_below};
+use super::files::{FileEntry, FileStat, FileTree, WorkspaceScope, is_below};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Mutex, MutexGuard};
@@ -13,7 +13,7 @@ pub struct MemoryTree {
 
 #[derive(Debug, Default)]
 struct MemoryState {
-    files: BTreeMap<String, (Vec<u8>, Stat)>,
+    files: BTreeMap<String, (Vec<u8>, FileStat)>,
     clock: u64,
 }
 
@@ -34,7 +34,7 @@ impl MemoryTree {
         let state = &mut *self.lock();
         let text: Vec<u8> = text.into();
         state.clock += 1;
-        let stat = Stat {
+        let stat = FileStat {
             size: text.len() as u64,
             modified_ns: state.clock,
             is_dir: false,
@@ -48,9 +48,9 @@ impl MemoryTree {
 }
 
 impl FileTree for MemoryTree {
-    fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
-        let entry = |(path, (_, stat)): (&String, &(Vec<u8>, Stat))| {
-            Some(Entry {
+    fn list(&self, scope: &WorkspaceScope) -> io::Result<Vec<FileEntry>> {
+        let entry = |(path, (_, stat)): (&String, &(Vec<u8>, FileStat))| {
+            Some(FileEntry {
                 role: scope.role(path)?,
                 path: path.as_str().into(),
                 stat: *stat,
@@ -67,13 +67,13 @@ impl FileTree for MemoryTree {
             .ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    fn stat(&self, path: &str) -> Option<Stat> {
+    fn stat(&self, path: &str) -> Option<FileStat> {
         let files = &self.lock().files;
         if let Some((_, stat)) = files.get(path) {
             return Some(*stat);
         }
         let is_dir = files.keys().any(|file| is_below(file, path));
-        is_dir.then_some(Stat {
+        is_dir.then_some(FileStat {
             size: 0,
             modified_ns: 0,
             is_dir: true,
@@ -101,7 +101,7 @@ impl FileTree for MemoryTree {
         names
     }
 
-    fn misplaced(&self, scope: &Scope) -> Vec<String> {
+    fn misplaced(&self, scope: &WorkspaceScope) -> Vec<String> {
         self.lock()
             .files
             .keys()
@@ -114,7 +114,7 @@ impl FileTree for MemoryTree {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workspace::Manifest;
+    use crate::workspace::WorkspaceManifest;
 
     #[test]
     fn a_tree_in_memory_behaves_like_one_on_disk() {
@@ -123,7 +123,9 @@ mod tests {
             ("data/in/a.csv", "y"),
             ("features/a.txt", "z"),
         ]);
-        let entries = tree.list(&Scope::of(&Manifest::default())).unwrap();
+        let entries = tree
+            .list(&WorkspaceScope::of(&WorkspaceManifest::default()))
+            .unwrap();
         assert_eq!(
             entries.iter().map(|entry| &*entry.path).collect::<Vec<_>>(),
             ["features/a.dsl"]

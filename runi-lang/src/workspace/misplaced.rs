@@ -1,8 +1,8 @@
 //! Finds misplaced files. Without a warning, a feature that is never run would look like one without errors.
 
 use super::directory::{WorkspaceDirectory, join};
-use super::files::{Role, Scope};
-use super::manifest::{self, Manifest};
+use super::files::{FileRole, WorkspaceScope};
+use super::manifest::{self, WorkspaceManifest};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::workspace::misplaced_file;
 use std::path::Path;
@@ -13,8 +13,8 @@ const MAX_DEPTH: usize = 6;
 const MAX_ENTRIES: usize = 10_000;
 
 /// Whether a path has a Runi extension, or a similar one, but does not belong to the workspace.
-pub(super) fn is_stray(scope: &Scope, path: &str) -> bool {
-    let ours = Role::of(path).is_some() || path.ends_with(".feature");
+pub(super) fn is_stray(scope: &WorkspaceScope, path: &str) -> bool {
+    let ours = FileRole::of(path).is_some() || path.ends_with(".feature");
     ours && scope.role(path).is_none()
         && !scope.excludes(path)
         && !super::files::has_unsafe_characters(path)
@@ -22,7 +22,7 @@ pub(super) fn is_stray(scope: &Scope, path: &str) -> bool {
 
 /// The misplaced files below a directory, without those in the directories of the workspace, which the listing finds. Skips other
 /// workspaces and hidden and ignored files, and does not follow links.
-pub(super) fn below(root: &Path, scope: &Scope) -> Vec<String> {
+pub(super) fn below(root: &Path, scope: &WorkspaceScope) -> Vec<String> {
     let folders = scope.roots();
     let mut open: Vec<(String, WorkspaceDirectory, usize)> = WorkspaceDirectory::open(root)
         .into_iter()
@@ -64,11 +64,11 @@ pub(super) fn below(root: &Path, scope: &Scope) -> Vec<String> {
     found
 }
 
-pub(super) fn diagnostic(path: &str, manifest: &Manifest) -> Diagnostic {
-    let (folders, meant) = match Role::of(path) {
-        Some(Role::Contract) => (&manifest.contracts, None),
-        Some(Role::Feature) => (&manifest.features, None),
-        Some(Role::Herd) => (&manifest.herds, None),
+pub(super) fn diagnostic(path: &str, manifest: &WorkspaceManifest) -> Diagnostic {
+    let (folders, meant) = match FileRole::of(path) {
+        Some(FileRole::Contract) => (&manifest.contracts, None),
+        Some(FileRole::Feature) => (&manifest.features, None),
+        Some(FileRole::Herd) => (&manifest.herds, None),
         None => (&manifest.features, Some("dsl")),
     };
     misplaced_file(path, folders, meant)

@@ -37,14 +37,15 @@ pub use cache::build_key;
 pub use files::FileTree;
 pub use herd::Herd;
 pub use manifest::{
-    Connection, DEFAULT_ENVIRONMENT, EndpointOverride, Environment, Manifest, SecretSource,
+    ConnectionConfig, DEFAULT_ENVIRONMENT, EndpointOverride, Environment, SecretSource,
+    WorkspaceManifest,
 };
 pub use memory_tree::MemoryTree;
 pub use permission::Permission;
 pub(crate) use pipelines::PipelineLookup;
 pub use processing::ProcessingDetails;
-pub use report::{CheckStats, PromiseCounts, Report};
-pub use runnable::Runnable;
+pub use report::{CheckReport, CheckStats, PromiseCounts};
+pub use runnable::RunnableScenarios;
 pub use working_copy::WorkingCopy;
 
 use crate::check::{ContractEntry, ScenarioFacts};
@@ -124,8 +125,8 @@ pub struct Workspace {
 #[derive(Debug)]
 struct WorkspaceSettings {
     text: Arc<str>,
-    reading: manifest::Reading,
-    lock: Result<lock::Lock, Box<Diagnostic>>,
+    reading: manifest::ParsedManifest,
+    lock: Result<lock::PackageLock, Box<Diagnostic>>,
     /// Differences between `Runi.lock`, the manifest and the files of packages.
     packages: Vec<Diagnostic>,
     /// The problems of plugins.
@@ -138,8 +139,8 @@ impl Default for WorkspaceSettings {
     fn default() -> Self {
         Self {
             text: Arc::default(),
-            reading: manifest::Reading::default(),
-            lock: Ok(lock::Lock::default()),
+            reading: manifest::ParsedManifest::default(),
+            lock: Ok(lock::PackageLock::default()),
             packages: Vec::new(),
             plugins: Vec::new(),
             environment: Arc::default(),
@@ -224,7 +225,7 @@ impl Workspace {
     }
 
     #[must_use]
-    pub fn manifest(&self) -> &Manifest {
+    pub fn manifest(&self) -> &WorkspaceManifest {
         &self.settings.reading.manifest
     }
 
@@ -344,7 +345,7 @@ impl Workspace {
     pub fn check(
         &mut self,
         engine: impl FnOnce() -> Arc<dyn SqlEngine>,
-    ) -> Result<Report, OpenError> {
+    ) -> Result<CheckReport, OpenError> {
         let before = self.db.counts();
         self.refresh_settings()?;
         let scanned = self.scan()?;

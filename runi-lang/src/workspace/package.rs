@@ -1,22 +1,22 @@
 //! What a workspace gives to others: its contracts, reusable steps and plugins.
 
-use super::files::{FileTree, Role, Scope};
-use super::manifest::{self, Manifest};
+use super::files::{FileRole, FileTree, WorkspaceScope};
+use super::manifest::{self, WorkspaceManifest};
 use super::{OpenError, lock, plugin};
 use crate::syntax::{FileKind, SyntaxKind, decode, parse};
 use std::collections::BTreeMap;
 
 /// The files of a package. Scenarios and herds are left out, because they belong to its own workspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Package {
-    pub manifest: Manifest,
+pub struct PackageContents {
+    pub manifest: WorkspaceManifest,
     /// By path, relative to the package.
     pub files: BTreeMap<String, Vec<u8>>,
     /// The paths of the files that belong to plugins.
     pub plugin_files: Vec<String>,
 }
 
-impl Package {
+impl PackageContents {
     /// # Errors
     /// When there is no `Runi.toml`, or a file cannot be read.
     pub fn of(tree: &dyn FileTree) -> Result<Self, OpenError> {
@@ -27,14 +27,14 @@ impl Package {
 
         let mut files = BTreeMap::new();
         for entry in tree
-            .list(&Scope::of(&manifest))
+            .list(&WorkspaceScope::of(&manifest))
             .map_err(|source| OpenError::List { source })?
         {
             let bytes = tree.read(&entry.path).map_err(OpenError::io(&entry.path))?;
             let shared = match entry.role {
-                Role::Contract => Some(bytes),
-                Role::Feature => without_scenarios(&decode(&bytes).0).map(String::into_bytes),
-                Role::Herd => None,
+                FileRole::Contract => Some(bytes),
+                FileRole::Feature => without_scenarios(&decode(&bytes).0).map(String::into_bytes),
+                FileRole::Herd => None,
             };
             files.extend(shared.map(|bytes| (entry.path.to_string(), bytes)));
         }
@@ -109,7 +109,7 @@ mod tests {
             ("data/a.csv", "id\n".to_owned()),
         ]);
 
-        let package = Package::of(&tree).unwrap();
+        let package = PackageContents::of(&tree).unwrap();
         assert_eq!(package.manifest.license.as_deref(), Some("MIT"));
         assert_eq!(
             package.files.keys().collect::<Vec<_>>(),

@@ -4,7 +4,7 @@ use super::Workspace;
 use crate::ast::ItemSpans;
 use crate::db::QueryCounts;
 use crate::lower::LoweredFile;
-use runi_model::diagnostic::{At, Diagnostic, Place, Severity, TextRange};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, Severity, SpanTarget, TextRange};
 use runi_model::diagnostics::names::{UNKNOWN_COLUMN, UNKNOWN_CONTRACT};
 use runi_model::diagnostics::syntax::{CONTRACT_NAME_MISSING, FIELD_NAME_MISSING};
 use rustc_hash::FxHashMap;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub(super) const SHOWN_PER_FILE: usize = 50;
 
 #[derive(Debug, Clone, Default)]
-pub struct Report {
+pub struct CheckReport {
     /// The problems, by path and offset. Their spans are ranges or whole files.
     pub diagnostics: Vec<Diagnostic>,
     /// The number of further problems per file that are not shown.
@@ -44,7 +44,7 @@ pub struct PromiseCounts {
     pub total: usize,
 }
 
-impl Report {
+impl CheckReport {
     /// The number of shown problems with this severity.
     #[must_use]
     pub fn count(&self, severity: Severity) -> usize {
@@ -69,10 +69,10 @@ impl Workspace {
     }
 
     /// Collects the problems of all files and of the workspace as a whole.
-    pub(super) fn report(&self, counts: QueryCounts) -> Report {
+    pub(super) fn report(&self, counts: QueryCounts) -> CheckReport {
         let of_workspace = self.verify();
         let manifest = self.manifest();
-        let mut places = SpanResolver {
+        let mut spans = SpanResolver {
             workspace: self,
             models: FxHashMap::default(),
         };
@@ -80,15 +80,15 @@ impl Workspace {
             .iter()
             .chain(self.found())
             .filter_map(|diagnostic| manifest.apply_lint(diagnostic));
-        let mut all: Vec<Diagnostic> = found.map(|diagnostic| places.resolve(diagnostic)).collect();
+        let mut all: Vec<Diagnostic> = found.map(|diagnostic| spans.resolve(diagnostic)).collect();
         self.drop_follow_up_errors(&mut all);
         all.sort_by(|a, b| key(a).cmp(&key(b)));
         all.dedup();
 
-        let mut report = Report {
+        let mut report = CheckReport {
             stats: self.stats(counts),
             promises: self.promises(),
-            ..Report::default()
+            ..CheckReport::default()
         };
         let mut shown: BTreeMap<String, usize> = BTreeMap::new();
         // Errors come first, so that warnings never use up the limit.
@@ -97,22 +97,22 @@ impl Workspace {
                 .iter()
                 .filter(|diagnostic| diagnostic.is_error() == errors)
             {
-                let count = shown.entry(diagnostic.place.path.clone()).or_default();
+                let count = shown.entry(diagnostic.span.path.clone()).or_default();
                 if *count < SHOWN_PER_FILE {
                     *count += 1;
                     report.diagnostics.push(diagnostic.clone());
                 } else {
                     *report
                         .hidden
-                        .entry(diagnostic.place.path.clone())
+                        .entry(diagnostic.span.path.clone())
                         .or_default() += 1;
                 }
             }
         }
         report.diagnostics.sort_by(|a, b| key(a).cmp(&key(b)));
         for diagnostic in &report.diagnostics {
-            let paths = std::iter::once(&diagnostic.place.path)
-                .chain(diagnostic.labels.iter().map(|label| &label.place.path))
+            let paths = std::iter::once(&diagnostic.span.path)
+                .chain(diagnostic.labels.iter().map(|label| &label.span.path))
                 .chain(
                     diagnostic
                         .fixes
@@ -136,7 +136,7 @@ impl Workspace {
             diagnostics
                 .iter()
                 .filter(|diagnostic| diagnostic.code == code)
-                .map(|diagnostic| diagnostic.place.path.clone())
+                .map(|diagnostic| diagnostic.span.path.clone())
                 .collect()
         };
         let (unnamed_contracts, unnamed_fields) = (
@@ -154,7 +154,7 @@ impl Workspace {
         diagnostics.retain(|diagnostic| {
             let is_follow_up = match diagnostic.code.as_str() {
                 code if code == UNKNOWN_CONTRACT.id => !unnamed_contracts.is_empty(),
-                code if code == UNKNOWN_COLUMN.id => uses_unnamed_field(&diagnostic.place.path),
+                code if code == UNKNOWN_COLUMN.id => uses_unnamed_field(&diagnostic.span.path),
                 _ => false,
             };
             !is_follow_up || !diagnostic.fixes.is_empty()
@@ -187,9 +187,9 @@ impl Workspace {
 
 fn key(diagnostic: &Diagnostic) -> (&str, SpanOffsets, &str, &str) {
     (
-        &diagnostic.place.path,
+        &diagnostic.span.path,
         diagnostic
-            .place
+            .span
             .text_range()
             .map(|range| (range.start().into(), range.end().into())),
         &diagnostic.code,
@@ -219,23 +219,25 @@ struct SpanResolver<'w> {
 
 impl SpanResolver<'_> {
     fn resolve(&mut self, mut diagnostic: Diagnostic) -> Diagnostic {
-        self.place(&mut diagnostic.place);
+        self.span(&mut diagnostic.span);
         for label in &mut diagnostic.labels {
-            self.place(&mut label.place);
+            self.span(&mut label.span);
         }
         diagnostic
     }
 
-    fn place(&mut self, place: &mut Place) {
-        let At::Item(item) = &place.at else { return };
+    fn span(&mut self, span: &mut DiagnosticSpan) {
+        let SpanTarget::Item(item) = &span.at else {
+            return;
+        };
         let model = self
             .models
-            .entry(place.path.clone())
-            .or_insert_with(|| self.workspace.model(&place.path));
+            .entry(span.path.clone())
+            .or_insert_with(|| self.workspace.model(&span.path));
         let range = model
             .as_ref()
             .and_then(|model| find(model.items.spans(), &item.0));
-        place.at = range.map_or(At::File, At::Range);
+        span.at = range.map_or(SpanTarget::File, SpanTarget::Range);
     }
 }
 

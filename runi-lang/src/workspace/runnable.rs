@@ -1,7 +1,7 @@
 //! Decides which of the selected scenarios may run.
 
-use super::files::Role;
-use super::{Report, Workspace};
+use super::files::FileRole;
+use super::{CheckReport, Workspace};
 use crate::check::ScenarioFacts;
 use crate::select::SelectError;
 use runi_model::diagnostic::Diagnostic;
@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 
 /// The selected scenarios, and the errors that prevent them from running.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Runnable {
+pub struct RunnableScenarios {
     /// The scenarios, each after those from which it reads.
     pub pipelines: Vec<Pipeline>,
     /// If there is an error, none of the scenarios may run.
@@ -31,7 +31,7 @@ pub struct Runnable {
     pub drafts: Vec<String>,
 }
 
-impl Runnable {
+impl RunnableScenarios {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.is_complete && self.errors.is_empty()
@@ -44,7 +44,7 @@ impl Runnable {
         let errors = self
             .errors
             .iter()
-            .filter(|error| error.place.path == pipeline.origin.path && is_missing(error));
+            .filter(|error| error.span.path == pipeline.origin.path && is_missing(error));
         errors
             .map(|error| format!("{}: {}", error.code, error.message))
             .collect()
@@ -94,10 +94,10 @@ impl Workspace {
     pub fn runnable(
         &self,
         engine: &dyn SqlEngine,
-        report: &Report,
+        report: &CheckReport,
         selectors: &[String],
         keep_going: bool,
-    ) -> Result<Runnable, SelectError> {
+    ) -> Result<RunnableScenarios, SelectError> {
         let scope = if selectors.is_empty() {
             ErrorScope::Workspace
         } else {
@@ -111,9 +111,9 @@ impl Workspace {
     pub fn runnable_in(
         &self,
         engine: &dyn SqlEngine,
-        report: &Report,
+        report: &CheckReport,
         paths: &BTreeSet<&str>,
-    ) -> Runnable {
+    ) -> RunnableScenarios {
         self.build_runnable(
             engine,
             report,
@@ -129,11 +129,11 @@ impl Workspace {
     fn build_runnable(
         &self,
         engine: &dyn SqlEngine,
-        report: &Report,
+        report: &CheckReport,
         selected: &[(&str, &ScenarioFacts)],
         scope: ErrorScope,
         keep_going: bool,
-    ) -> Runnable {
+    ) -> RunnableScenarios {
         let pipelines = self.build(engine, selected);
         let features: BTreeSet<&str> = selected.iter().map(|(path, _)| *path).collect();
 
@@ -158,9 +158,9 @@ impl Workspace {
         let is_relevant = |diagnostic: &&Diagnostic| {
             used_files.as_ref().is_none_or(|used_files| {
                 let mut labels = diagnostic.labels.iter();
-                used_files.contains(&diagnostic.place.path)
+                used_files.contains(&diagnostic.span.path)
                     || can_hide_labels(diagnostic) && *has_other_labels
-                    || labels.any(|label| features.contains(label.place.path.as_str()))
+                    || labels.any(|label| features.contains(label.span.path.as_str()))
             })
         };
         let counts = |diagnostic: &&Diagnostic| {
@@ -178,7 +178,7 @@ impl Workspace {
             errors.extend(features.iter().filter_map(|path| self.unreadable(path)));
         }
 
-        Runnable {
+        RunnableScenarios {
             pipelines,
             errors,
             is_complete,
@@ -187,11 +187,11 @@ impl Workspace {
     }
 
     /// Whether another feature than these could say that some data is sensitive.
-    fn may_have_labels_outside(&self, features: &BTreeSet<&str>, report: &Report) -> bool {
+    fn may_have_labels_outside(&self, features: &BTreeSet<&str>, report: &CheckReport) -> bool {
         let is_other_feature =
-            |path: &str| Role::of(path) == Some(Role::Feature) && !features.contains(path);
+            |path: &str| FileRole::of(path) == Some(FileRole::Feature) && !features.contains(path);
         let is_in_contract = |error: &Diagnostic| {
-            can_hide_labels(error) && Role::of(&error.place.path) == Some(Role::Contract)
+            can_hide_labels(error) && FileRole::of(&error.span.path) == Some(FileRole::Contract)
         };
         let has_labels = || {
             self.contracts()
@@ -202,7 +202,7 @@ impl Workspace {
             report
                 .diagnostics
                 .iter()
-                .map(|found| found.place.path.as_str()),
+                .map(|found| found.span.path.as_str()),
         );
         paths.any(is_other_feature)
             && (report.diagnostics.iter().any(is_in_contract) || has_labels())

@@ -1,14 +1,14 @@
 //! Finds changed files by metadata and hash, and updates the inputs of the database.
 
 use super::cache;
-use super::files::{Entry, FileTree, Role, Scope, Stat};
+use super::files::{FileEntry, FileRole, FileStat, FileTree, WorkspaceScope};
 use super::index::{ExportedName, IndexedFlows, ItemDigest, LazySummary, exports};
 use super::{OpenError, Workspace, WorkspaceSettings, herd, lock, manifest};
 use crate::db;
 use crate::db::{FileCheck, FileInput};
 use crate::syntax;
 use rayon::prelude::*;
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::syntax::file_too_large;
 use runi_model::diagnostics::workspace as problems;
 use runi_state as state;
@@ -22,9 +22,9 @@ const RACY_NS: u64 = 50_000_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ScannedFile {
-    pub(super) role: Role,
+    pub(super) role: FileRole,
     /// The metadata of this content; `None` when it is not reliable.
-    pub(super) stat: Option<Stat>,
+    pub(super) stat: Option<FileStat>,
     pub(super) hash: [u8; 32],
     /// The reason why there is no text.
     #[serde(skip)]
@@ -53,7 +53,7 @@ impl ScannedFile {
         self.herd.as_ref()?.herd.as_ref()
     }
 
-    fn empty(role: Role) -> Self {
+    fn empty(role: FileRole) -> Self {
         Self {
             role,
             stat: None,
@@ -93,12 +93,12 @@ enum ScannedContent {
 }
 
 /// `known` is the hash of the last content.
-fn content(tree: &dyn FileTree, entry: &Entry, known: Option<[u8; 32]>) -> ScannedContent {
+fn content(tree: &dyn FileTree, entry: &FileEntry, known: Option<[u8; 32]>) -> ScannedContent {
     if usize::try_from(entry.stat.size).is_ok_and(|size| size > syntax::MAX_BYTES) {
         // Checked before reading, so that a misplaced data file does not fill the memory.
         let size = usize::try_from(entry.stat.size).unwrap_or(usize::MAX);
         return ScannedContent::Unreadable(Box::new(file_too_large(
-            Place::file(entry.path.as_ref()),
+            DiagnosticSpan::file(entry.path.as_ref()),
             size,
         )));
     }
@@ -165,7 +165,7 @@ impl Workspace {
             read => Some(read.map_err(OpenError::io(lock::FILE))?),
         };
         let lock_text = lock_text.as_deref().map(String::from_utf8_lossy);
-        let lock = lock::Lock::read(lock_text.as_deref());
+        let lock = lock::PackageLock::read(lock_text.as_deref());
 
         let mut environment = environment.clone();
         for (name, text) in &self.variables {
@@ -206,7 +206,7 @@ impl Workspace {
     /// Lists all files and reads those that may have changed.
     pub(super) fn scan(&mut self) -> Result<ScanResult, OpenError> {
         let mut scanned = ScanResult::default();
-        let scope = Scope::of(self.manifest());
+        let scope = WorkspaceScope::of(self.manifest());
         let (tree, environment) = (self.tree.as_ref(), self.environment_name.as_str());
         let needs_cache = !std::mem::replace(&mut self.cache_loaded, true);
         let (cache, entries) = rayon::join(
@@ -227,7 +227,7 @@ impl Workspace {
             .duration_since(UNIX_EPOCH)
             .ok()
             .and_then(|since| u64::try_from(since.as_nanos()).ok());
-        let suspects: Vec<&Entry> = entries
+        let suspects: Vec<&FileEntry> = entries
             .iter()
             .filter(|entry| self.is_suspect(entry))
             .collect();
@@ -316,7 +316,7 @@ impl Workspace {
         (!files.is_empty()).then(|| lock::content(files.into_iter()))
     }
 
-    fn is_suspect(&self, entry: &Entry) -> bool {
+    fn is_suspect(&self, entry: &FileEntry) -> bool {
         !self.trusts_times
             || self
                 .files
@@ -324,7 +324,7 @@ impl Workspace {
                 .is_none_or(|file| file.stat != Some(entry.stat))
     }
 
-    fn forget_missing(&mut self, entries: &[Entry]) -> bool {
+    fn forget_missing(&mut self, entries: &[FileEntry]) -> bool {
         let present: BTreeSet<&str> = entries.iter().map(|entry| entry.path.as_ref()).collect();
         let before = self.files.len();
         self.files.retain(|path, _| present.contains(path.as_ref()));

@@ -1,6 +1,6 @@
 //! Reads TOML tables and reports each unknown key, wrong type or missing value at its location.
 
-use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange, TextSize};
 use runi_model::diagnostics::workspace as problems;
 use runi_model::glob::MAX_PATH;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ impl<'p> TomlReader<'p> {
                 |span| range_of(span, text.len()),
             );
             self.problems.push(problems::invalid_toml(
-                Place::range(self.path, range),
+                DiagnosticSpan::range(self.path, range),
                 error.message(),
             ));
             self.broken = true;
@@ -51,8 +51,8 @@ impl<'p> TomlReader<'p> {
         self.problems
     }
 
-    pub(super) fn place<T>(&self, value: &Spanned<T>) -> Place {
-        Place::range(self.path, span_of(value))
+    pub(super) fn span<T>(&self, value: &Spanned<T>) -> DiagnosticSpan {
+        DiagnosticSpan::range(self.path, span_of(value))
     }
 
     /// Reports the keys of `table` that are not in `known`.
@@ -60,7 +60,7 @@ impl<'p> TomlReader<'p> {
         for (key, _) in table.iter() {
             if !known.contains(&key.get_ref().as_ref()) {
                 self.problems.push(problems::unknown_key(
-                    self.place(key),
+                    self.span(key),
                     key.get_ref(),
                     of,
                     known,
@@ -72,7 +72,7 @@ impl<'p> TomlReader<'p> {
     /// Reports that `value` is not `wanted`.
     pub(super) fn wrong<T>(&mut self, value: &Spanned<T>, what: &str, wanted: &str) {
         self.problems
-            .push(problems::wrong_value(self.place(value), what, wanted));
+            .push(problems::wrong_value(self.span(value), what, wanted));
     }
 
     /// Returns `found`. If there is nothing, reports that `value` is not `wanted`.

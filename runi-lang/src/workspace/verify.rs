@@ -3,7 +3,7 @@
 //! These checks run every time and are not queries, because the disk can change without a change of the workspace's files.
 
 use super::directory::join;
-use super::files::{FileTree, Scope, leaves_workspace};
+use super::files::{FileTree, WorkspaceScope, leaves_workspace};
 use super::index::ExportNamespace;
 use super::links::DiskLinks;
 use super::manifest;
@@ -12,11 +12,11 @@ use crate::check::{
     RequirementKind, RunRequirement, ScenarioFacts, check_across_scenarios, check_ends,
 };
 use globset::GlobSet;
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::cluster::no_writer;
 use runi_model::diagnostics::{nearest, workspace as problems};
 use runi_model::glob::{is_glob, literal_prefix, matcher, parents, trim_path};
-use runi_model::graph::Graph;
+use runi_model::graph::ScenarioGraph;
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -37,7 +37,7 @@ impl Workspace {
         let manifest = self.manifest();
         found.extend(
             self.tree
-                .misplaced(&Scope::of(manifest))
+                .misplaced(&WorkspaceScope::of(manifest))
                 .iter()
                 .map(|path| super::misplaced::diagnostic(path, manifest)),
         );
@@ -80,39 +80,39 @@ impl Workspace {
                 // Lowering already reported duplicates within one file, because only it knows both ranges.
                 continue;
             }
-            let place = Place::item(path, &*export.item);
-            let first = Place::item(clash.first.0, &*clash.first.1.item);
+            let span = DiagnosticSpan::item(path, &*export.item);
+            let first = DiagnosticSpan::item(clash.first.0, &*clash.first.1.item);
             let shown = export
                 .item
                 .split_once('/')
                 .map_or(&*export.item, |(_, name)| name);
             found.push(match clash.space {
                 ExportNamespace::Contract => {
-                    problems::duplicate_contract(place, &export.name, first)
+                    problems::duplicate_contract(span, &export.name, first)
                 }
-                ExportNamespace::Step => problems::duplicate_step(place, shown, first),
+                ExportNamespace::Step => problems::duplicate_step(span, shown, first),
                 ExportNamespace::Scenario => {
-                    problems::duplicate_scenario(place, shown, &export.name, first)
+                    problems::duplicate_scenario(span, shown, &export.name, first)
                 }
             });
         }
     }
 
     fn herd_clashes(&self, found: &mut Vec<Diagnostic>) {
-        let mut first: BTreeMap<&str, Place> = BTreeMap::new();
+        let mut first: BTreeMap<&str, DiagnosticSpan> = BTreeMap::new();
         for (path, file) in &self.files {
             let Some(herd) = file.herd() else { continue };
             let range = file.herd.as_ref().and_then(|reading| reading.name_range);
-            let place = range.map_or_else(
-                || Place::file(path.as_ref()),
-                |range| Place::range(path.as_ref(), range),
+            let span = range.map_or_else(
+                || DiagnosticSpan::file(path.as_ref()),
+                |range| DiagnosticSpan::range(path.as_ref(), range),
             );
             match first.get(herd.name.as_str()) {
                 Some(earlier) => {
-                    found.push(problems::duplicate_herd(place, &herd.name, earlier.clone()))
+                    found.push(problems::duplicate_herd(span, &herd.name, earlier.clone()))
                 }
                 None => {
-                    first.insert(&herd.name, place);
+                    first.insert(&herd.name, span);
                 }
             }
         }
@@ -155,12 +155,12 @@ impl Workspace {
                 }
                 let at = (environment.name.clone(), format!("{section}/{key}"));
                 let range = self.settings.reading.rebinds.get(&at);
-                let place = range.map_or_else(
-                    || Place::file(manifest::FILE),
-                    |range| Place::range(manifest::FILE, *range),
+                let span = range.map_or_else(
+                    || DiagnosticSpan::file(manifest::FILE),
+                    |range| DiagnosticSpan::range(manifest::FILE, *range),
                 );
                 found.push(problems::unused_rebind(
-                    place,
+                    span,
                     what,
                     key,
                     nearest(key, known),
@@ -189,7 +189,7 @@ impl Workspace {
                 if !disk.has(requirement) {
                     found.push(disk.problem(
                         requirement,
-                        Place {
+                        DiagnosticSpan {
                             path: path.to_string(),
                             at: requirement.at.clone(),
                         },
@@ -202,13 +202,13 @@ impl Workspace {
 
 /// Reports scenarios that wait for each other, or for a writer that does not exist.
 fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic>) {
-    let graph = Graph::new(
+    let graph = ScenarioGraph::new(
         scenarios
             .iter()
             .map(|(_, facts)| (facts.inputs(), facts.outputs())),
     );
-    let place = |(path, facts): &(&str, &ScenarioFacts)| {
-        Place::item(*path, format!("Scenario/{}", facts.name))
+    let span = |(path, facts): &(&str, &ScenarioFacts)| {
+        DiagnosticSpan::item(*path, format!("Scenario/{}", facts.name))
     };
 
     // A scenario with errors may be the writer.
@@ -217,7 +217,7 @@ fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic
             .iter()
             .enumerate()
             .filter(|(at, (_, facts))| facts.follows_inputs && graph.upstream(*at).is_empty());
-        found.extend(alone.map(|(_, scenario)| no_writer(place(scenario), &scenario.1.slug)));
+        found.extend(alone.map(|(_, scenario)| no_writer(span(scenario), &scenario.1.slug)));
     }
 
     for cycle in graph.cycles() {
@@ -234,9 +234,9 @@ fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic
             .collect();
         let others = others
             .iter()
-            .map(|member| (place(member), member.1.slug.clone()))
+            .map(|member| (span(member), member.1.slug.clone()))
             .collect();
-        found.push(problems::scenario_cycle(place(first), &names, others));
+        found.push(problems::scenario_cycle(span(first), &names, others));
     }
 }
 
@@ -413,17 +413,17 @@ impl<'w> ExistenceCache<'w> {
                 .any(|path| self.any_match(path, glob, depth - 1, left))
     }
 
-    fn problem(&mut self, requirement: &RunRequirement, place: Place) -> Diagnostic {
+    fn problem(&mut self, requirement: &RunRequirement, span: DiagnosticSpan) -> Diagnostic {
         let value = trim_path(&requirement.value);
         match requirement.kind {
             RequirementKind::Secret => {
-                problems::missing_secret(place, value, &self.environment.name)
+                problems::missing_secret(span, value, &self.environment.name)
             }
-            kind if self.is_outside(kind, value) => problems::path_outside(place, value),
-            RequirementKind::Glob => problems::empty_glob(place, value),
-            _ if is_glob(value) => problems::empty_glob(place, value),
-            _ if self.is_linked(value) => problems::linked_path(place, value),
-            _ => problems::missing_path(place, value, self.near(value).as_deref()),
+            kind if self.is_outside(kind, value) => problems::path_outside(span, value),
+            RequirementKind::Glob => problems::empty_glob(span, value),
+            _ if is_glob(value) => problems::empty_glob(span, value),
+            _ if self.is_linked(value) => problems::linked_path(span, value),
+            _ => problems::missing_path(span, value, self.near(value).as_deref()),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The files of a workspace on disk. Nothing outside it is read, because its author may not be trusted.
 
 use super::directory::{DirectoryFile, DirectoryListing, WorkspaceDirectory, join};
-use super::files::{Entry, FileTree, MAX_DEPTH, Scope, Stat, leaves_workspace};
+use super::files::{FileEntry, FileStat, FileTree, MAX_DEPTH, WorkspaceScope, leaves_workspace};
 use super::ignored;
 use crate::syntax::MAX_BYTES;
 use rayon::prelude::*;
@@ -50,7 +50,7 @@ impl WorkingCopy {
 }
 
 impl FileTree for WorkingCopy {
-    fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
+    fn list(&self, scope: &WorkspaceScope) -> io::Result<Vec<FileEntry>> {
         lock(&self.rejected).clear();
         lock(&self.misplaced).clear();
 
@@ -74,7 +74,7 @@ impl FileTree for WorkingCopy {
                 // Paths in `Runi.toml` are never ignored.
                 Ok(metadata) => {
                     let role = scope.role(root).filter(|_| metadata.is_file());
-                    found.extend(role.map(|role| Entry {
+                    found.extend(role.map(|role| FileEntry {
                         path: root.into(),
                         role,
                         stat: stat_of(&metadata),
@@ -92,7 +92,7 @@ impl FileTree for WorkingCopy {
         read_file(&self.root, path, MAX_BYTES)
     }
 
-    fn stat(&self, path: &str) -> Option<Stat> {
+    fn stat(&self, path: &str) -> Option<FileStat> {
         self.inside(path)?
             .metadata()
             .ok()
@@ -110,7 +110,7 @@ impl FileTree for WorkingCopy {
         names
     }
 
-    fn misplaced(&self, scope: &Scope) -> Vec<String> {
+    fn misplaced(&self, scope: &WorkspaceScope) -> Vec<String> {
         let mut misplaced = super::misplaced::below(&self.root, scope);
         misplaced.extend(lock(&self.misplaced).iter().cloned());
         misplaced.sort_unstable();
@@ -120,7 +120,7 @@ impl FileTree for WorkingCopy {
 
     fn problems(&self) -> Vec<Diagnostic> {
         let mut rejected = lock(&self.rejected).clone();
-        rejected.sort_unstable_by(|a, b| a.place.path.cmp(&b.place.path));
+        rejected.sort_unstable_by(|a, b| a.span.path.cmp(&b.span.path));
         rejected
     }
 
@@ -146,8 +146,8 @@ impl WorkingCopy {
         directory: &WorkspaceDirectory,
         path: &str,
         depth: usize,
-        scope: &Scope,
-    ) -> io::Result<Vec<Entry>> {
+        scope: &WorkspaceScope,
+    ) -> io::Result<Vec<FileEntry>> {
         if depth > MAX_DEPTH {
             return Err(io::Error::other(format!(
                 "`{path}` is nested more than {MAX_DEPTH} deep"
@@ -171,8 +171,8 @@ impl WorkingCopy {
         listing: &DirectoryListing,
         file: &DirectoryFile,
         path: String,
-        scope: &Scope,
-    ) -> io::Result<Option<Entry>> {
+        scope: &WorkspaceScope,
+    ) -> io::Result<Option<FileEntry>> {
         let role = scope.role(&path);
         let is_misplaced =
             role.is_none() && file.kind.is_file() && super::misplaced::is_stray(scope, &path);
@@ -213,7 +213,7 @@ impl WorkingCopy {
             return Ok(None);
         }
 
-        Ok(Some(Entry {
+        Ok(Some(FileEntry {
             path: path.into(),
             role,
             stat: stat_of(&file.entry.metadata()?),
@@ -221,7 +221,7 @@ impl WorkingCopy {
     }
 }
 
-fn stat_of(metadata: &Metadata) -> Stat {
+fn stat_of(metadata: &Metadata) -> FileStat {
     let modified = metadata
         .modified()
         .ok()
@@ -229,7 +229,7 @@ fn stat_of(metadata: &Metadata) -> Stat {
     let modified_ns = modified
         .and_then(|since| u64::try_from(since.as_nanos()).ok())
         .unwrap_or_default();
-    Stat {
+    FileStat {
         size: metadata.len(),
         modified_ns,
         is_dir: metadata.is_dir(),
@@ -239,7 +239,7 @@ fn stat_of(metadata: &Metadata) -> Stat {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workspace::Manifest;
+    use crate::workspace::WorkspaceManifest;
 
     #[test]
     fn a_working_copy_lists_its_own_files_in_order() {
@@ -264,12 +264,12 @@ mod tests {
         #[cfg(unix)]
         std::os::unix::fs::symlink(outside.path(), dir.path().join("features/link")).unwrap();
 
-        let manifest = Manifest {
+        let manifest = WorkspaceManifest {
             exclude: vec!["features/drafts/**".to_owned()],
-            ..Manifest::default()
+            ..WorkspaceManifest::default()
         };
         let entries = WorkingCopy::new(dir.path())
-            .list(&Scope::of(&manifest))
+            .list(&WorkspaceScope::of(&manifest))
             .unwrap();
 
         let paths: Vec<&str> = entries.iter().map(|entry| &*entry.path).collect();
@@ -283,7 +283,7 @@ mod tests {
         std::fs::write(outside.path().join("x.contract"), "x").unwrap();
         std::os::unix::fs::symlink(outside.path(), dir.path().join("contracts")).unwrap();
         let error = WorkingCopy::new(dir.path())
-            .list(&Scope::of(&Manifest::default()))
+            .list(&WorkspaceScope::of(&WorkspaceManifest::default()))
             .unwrap_err();
         assert_eq!(
             error.to_string(),

@@ -1,10 +1,10 @@
 //! Each mistake gives exactly one error, checked with the real engine.
 
 use crate::support::{check, shown, text_at};
-use runi_lang::workspace::Report;
+use runi_lang::workspace::CheckReport;
 
 /// Checks a scenario with these lines between its source `c` and its sink. The source has one column, `id`.
-fn check_lines(lines: &str) -> Report {
+fn check_lines(lines: &str) -> CheckReport {
     let contract = "Contract: C\n  @version(1.0.0)\n  @owner(x)\n\n  id  int64  @required\n";
     let feature = format!(
         "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/c.csv\", contract=C) as c\n{lines}\n  @sink(type=json, path=\"out/z.jsonl\")\n"
@@ -124,12 +124,7 @@ fn errors_with_text(contracts: &str, feature: &str) -> Vec<(String, String)> {
         .iter()
         .filter(|diagnostic| diagnostic.is_error());
     errors
-        .map(|error| {
-            (
-                error.code.clone(),
-                text_at(&report, &error.place).to_owned(),
-            )
-        })
+        .map(|error| (error.code.clone(), text_at(&report, &error.span).to_owned()))
         .collect()
 }
 
@@ -390,7 +385,7 @@ fn errors_in_sql_have_the_right_place() {
                 .zip(*expected)
                 .all(|(problem, (code, text, message))| {
                     problem.code == *code
-                        && text_at(&report, &problem.place) == *text
+                        && text_at(&report, &problem.span) == *text
                         && problem.message.contains(message)
                 });
         if !is_expected {
@@ -442,7 +437,7 @@ fn a_condition_in_a_then_line_is_a_check_or_an_error() {
 #[test]
 fn an_unknown_view_in_an_assertion_is_reported_at_its_name() {
     let report = check_lines("  @assert read(d) > 0");
-    assert_eq!(text_at(&report, &report.diagnostics[0].place), "d");
+    assert_eq!(text_at(&report, &report.diagnostics[0].span), "d");
 }
 
 #[test]

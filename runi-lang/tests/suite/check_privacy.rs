@@ -1,7 +1,7 @@
 //! Every way in which a sensitive value could leave a pipeline unmasked, checked with the real engine.
 
 use crate::support::{assert_errors, engine, errors, shown, text_at};
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::{CheckReport, Workspace};
 use runi_model::diagnostic::Severity;
 use runi_model::ir::NodeKind;
 
@@ -44,11 +44,11 @@ Contract: Number
   n  int64
 "#;
 
-fn check(contracts: &str, feature: &str) -> (Workspace, Report) {
+fn check(contracts: &str, feature: &str) -> (Workspace, CheckReport) {
     check_with(contracts, feature, &[])
 }
 
-fn check_with(contracts: &str, feature: &str, more: &[(&str, &str)]) -> (Workspace, Report) {
+fn check_with(contracts: &str, feature: &str, more: &[(&str, &str)]) -> (Workspace, CheckReport) {
     let files = [
         ("contracts/c.contract", contracts),
         ("features/f.dsl", feature),
@@ -60,7 +60,7 @@ fn check_with(contracts: &str, feature: &str, more: &[(&str, &str)]) -> (Workspa
 }
 
 /// Checks a scenario over people and orders with these steps and this sink.
-fn check_steps(steps: &str, sink: &str) -> (Workspace, Report) {
+fn check_steps(steps: &str, sink: &str) -> (Workspace, CheckReport) {
     let feature = format!(
         "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Person) as people\n  \
          @source(type=csv, path=\"o.csv\", contract=Order) as orders\n{steps}\n{sink}\n"
@@ -297,8 +297,8 @@ fn the_error_shows_the_path_of_the_value() {
         "{:?}",
         found.notes
     );
-    assert!(text_at(&report, &found.place).starts_with("@sink("));
-    assert_eq!(text_at(&report, &found.labels[0].place), "phone");
+    assert!(text_at(&report, &found.span).starts_with("@sink("));
+    assert_eq!(text_at(&report, &found.labels[0].span), "phone");
     assert!(
         found.labels.iter().any(|label| label
             .message
@@ -310,7 +310,7 @@ fn the_error_shows_the_path_of_the_value() {
         found
             .labels
             .iter()
-            .any(|label| text_at(&report, &label.place) == "note"),
+            .any(|label| text_at(&report, &label.span) == "note"),
         "{:?}",
         found.labels
     );

@@ -2,9 +2,9 @@
 
 use crate::support::{assert_errors, engine, text_at};
 use runi_engine::rules::FORMATS;
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::{CheckReport, Workspace};
 use runi_model::diagnostic::Applicability;
-use runi_model::ir::{Format, Location, NodeKind, RowAction, WriteMode};
+use runi_model::ir::{DataLocation, NodeKind, RowAction, StorageFormat, WriteMode};
 
 const CONTRACTS: &str = r#"
 Contract: Trade
@@ -26,12 +26,12 @@ Contract: Out
   quantity  int64           @required
 "#;
 
-fn check(files: &[(&str, &str)]) -> (Workspace, Report) {
+fn check(files: &[(&str, &str)]) -> (Workspace, CheckReport) {
     crate::support::check(&[files, &[("t.csv", "")]].concat())
 }
 
 /// Checks a scenario that reads trades, with these steps and sinks.
-fn check_lines(lines: &str) -> (Workspace, Report) {
+fn check_lines(lines: &str) -> (Workspace, CheckReport) {
     let feature = format!(
         "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"t.csv\", contract=Trade) as trades\n{lines}\n"
     );
@@ -227,7 +227,7 @@ fn one_mistake_gives_one_error() {
         let (_, report) = check_lines(&format!("{lines}\n{ANY}"));
         assert_errors(&report, &[code], lines);
         let error = report.diagnostics.iter().find(|d| d.is_error()).unwrap();
-        assert_eq!(text_at(&report, &error.place), span, "{lines}");
+        assert_eq!(text_at(&report, &error.span), span, "{lines}");
     }
 }
 
@@ -273,7 +273,7 @@ fn the_body_of_a_step_in_another_file_does_not_change_the_check() {
         let found: Vec<_> = report
             .diagnostics
             .into_iter()
-            .filter(|d| d.place.path == "features/f.dsl")
+            .filter(|d| d.span.path == "features/f.dsl")
             .collect();
         let facts: Vec<_> = workspace
             .scenarios()
@@ -320,7 +320,7 @@ fn an_environment_can_replace_sources_and_sinks() {
         panic!("a source")
     };
     assert!(
-        source.location == Location::new("data/t.jsonl", Format::json()),
+        source.location == DataLocation::new("data/t.jsonl", StorageFormat::json()),
         "{:?}",
         source.location
     );

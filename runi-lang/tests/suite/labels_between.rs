@@ -1,7 +1,7 @@
 //! Labels of written columns are checked wherever another scenario reads the same data.
 
 use crate::support::{check, engine};
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::{CheckReport, Workspace};
 use runi_model::diagnostic::Diagnostic;
 
 const CONTRACTS: &str = "
@@ -78,7 +78,7 @@ fn files(from: &str, to: &str, sink: &str, source: &str, contract: &str) -> Vec<
 }
 
 /// The lost labels in a report.
-fn lost_labels(report: Report) -> Vec<Diagnostic> {
+fn lost_labels(report: CheckReport) -> Vec<Diagnostic> {
     report
         .diagnostics
         .into_iter()

@@ -1,7 +1,7 @@
 //! What leaves through the values, the presence and the rows of a pipeline, and what does not.
 
 use crate::support::{check, repository_path, shown};
-use runi_model::sql::{Influence, Operator};
+use runi_model::sql::{Influence, OperatorKind};
 
 const CONTRACTS: &str = r#"
 Contract: Person
@@ -612,7 +612,7 @@ fn the_state_of_runi_is_no_source() {
 /// The documentation has the table that the compiler and the engine use.
 #[test]
 fn the_documentation_has_the_rules_of_all_operators() {
-    let row = |operator: &Operator| {
+    let row = |operator: &OperatorKind| {
         let (cell, rows) = operator.rule();
         let (value, presence) = match cell {
             Some(Influence::Conditional) => ("value", "value"),
@@ -626,7 +626,7 @@ fn the_documentation_has_the_rules_of_all_operators() {
             if rows { "value" } else { "" }
         )
     };
-    let table: String = Operator::ALL.iter().map(row).collect();
+    let table: String = OperatorKind::ALL.iter().map(row).collect();
     let page = std::fs::read_to_string(repository_path("docs/privacy.md")).unwrap();
     let (_, after) = page
         .split_once("its presence shows | the rows show |\n|---|---|---|---|\n")

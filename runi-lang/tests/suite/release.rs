@@ -1,14 +1,14 @@
 //! `@release`: what a step computes from a sensitive field may leave.
 
 use crate::support::{assert_errors, check, errors};
-use runi_lang::workspace::Report;
+use runi_lang::workspace::CheckReport;
 
 const CONTRACT: &str = "Contract: Person\n  id int64 @required\n  country string\n  born date @pii(birth) @access(support)\n  \
                         pay int64 @pii(pay) @access(payroll)\n  @key(id)\n";
 const DENY: (&str, &str) = ("Runi.toml", "[privacy]\ninference = \"deny\"\n");
 const WHY: &str = "because=\"a band identifies nobody\", by=\"@dpo\"";
 
-fn check_steps(steps: &str, more: &[(&str, &str)]) -> Report {
+fn check_steps(steps: &str, more: &[(&str, &str)]) -> CheckReport {
     let feature = format!(
         "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"p.csv\", contract=Person) as people\n{steps}\n  @sink(type=json, path=\"out.jsonl\")\n"
     );

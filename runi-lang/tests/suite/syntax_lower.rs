@@ -3,7 +3,7 @@
 use runi_lang::ast::{FeatureFile, NarrationWord, ParamType, SinkRoute, StepAction};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, parse};
-use runi_model::contract::{Contract, Duplicates, History, Mask, OnFail};
+use runi_model::contract::{CompatibilityHistory, Contract, DuplicatePolicy, Mask, OnFail};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::types::{DataType, TimeUnit};
 
@@ -37,13 +37,13 @@ fn contract(text: &str) -> Contract {
 /// Codes with the text of their ranges.
 fn found(text: &str, kind: FileKind) -> Vec<(String, String)> {
     let diagnostics = lower::read_model("a", kind, text).diagnostics;
-    let place = |diagnostic: &Diagnostic| {
-        let range = diagnostic.place.text_range().unwrap_or_default();
+    let span = |diagnostic: &Diagnostic| {
+        let range = diagnostic.span.text_range().unwrap_or_default();
         text[usize::from(range.start())..usize::from(range.end())].to_owned()
     };
     diagnostics
         .iter()
-        .map(|diagnostic| (diagnostic.code.clone(), place(diagnostic)))
+        .map(|diagnostic| (diagnostic.code.clone(), span(diagnostic)))
         .collect()
 }
 
@@ -52,7 +52,7 @@ fn reports(text: &str, kind: FileKind, expected: &[(&str, &str)]) {
     let found = found(text, kind);
     let found: Vec<(&str, &str)> = found
         .iter()
-        .map(|(code, place)| (code.as_str(), place.as_str()))
+        .map(|(code, span)| (code.as_str(), span.as_str()))
         .collect();
     assert_eq!(found, expected);
 }
@@ -150,7 +150,10 @@ fn tags_of_fields_and_contracts_lower() {
     let contract = contract(
         "Contract: C\n  @compatibility(consumer, history=transitive)\n  @drift(extra=fail, missing=warn)\n  @on_fail(fail)\n  a string @required(on_fail=warn) @length(max=3) @default(\"it's\") @deprecated(until=2030-01-01) @enum_policy(on_fail=fail)\n  b string @mask(partial, keep=4) @unique(duplicates=keep_first) @matches(\"\\d{2}\\\"\")\n  @unique(a, b)\n  @rule a = b  # no title\n    or a is null\n",
     );
-    assert_eq!(contract.compatibility.history, History::Transitive);
+    assert_eq!(
+        contract.compatibility.history,
+        CompatibilityHistory::Transitive
+    );
     assert_eq!(
         (
             contract.drift.extra,
@@ -169,7 +172,7 @@ fn tags_of_fields_and_contracts_lower() {
     assert_eq!(b.sensitivity.mask, Some(Mask::Partial { keep: 4 }));
     assert_eq!(
         b.rules.unique.as_ref().unwrap().duplicates,
-        Duplicates::KeepFirst
+        DuplicatePolicy::KeepFirst
     );
     assert_eq!(b.rules.matches.as_ref().unwrap().0, "\\d{2}\"");
     assert_eq!(contract.keys[0].columns, ["a", "b"]);

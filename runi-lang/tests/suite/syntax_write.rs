@@ -4,7 +4,7 @@ use crate::support::contracts::contract;
 use proptest::prelude::*;
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, fmt, parse, write};
-use runi_model::contract::{Contract, Field, Owner, Rule};
+use runi_model::contract::{Contract, ContractOwner, ContractRule, Field};
 use runi_model::types::{DataType, TimeUnit};
 
 fn read(text: &str) -> Vec<Contract> {
@@ -45,8 +45,8 @@ proptest! {
     fn unwritable_texts_are_errors(mut contract in contract(), texts in proptest::collection::vec(any::<String>(), 9)) {
         let [name, doc, owner, rule, title, reserved, column, unit, default] = &texts[..] else { unreachable!() };
         contract.doc.clone_from(doc);
-        contract.owner = Some(Owner { name: owner.clone(), contact: None });
-        contract.rules.push(Rule { title: title.clone(), sql: rule.clone(), on_fail: None });
+        contract.owner = Some(ContractOwner { name: owner.clone(), contact: None });
+        contract.rules.push(ContractRule { title: title.clone(), sql: rule.clone(), on_fail: None });
         contract.reserved.push(reserved.clone());
         contract.fields.push(Field { unit: Some(unit.clone()), default: Some(default.clone()), ..field(column, DataType::String) });
         for name in [name.clone(), "C".to_owned()] {
@@ -107,7 +107,7 @@ fn errors_name_the_part_that_cannot_be_written() {
                 ..plain("Trade")
             }),
             says(&Contract {
-                rules: vec![Rule {
+                rules: vec![ContractRule {
                     title: "t".to_owned(),
                     sql: "a > 1 # not b".to_owned(),
                     on_fail: None
@@ -115,7 +115,7 @@ fn errors_name_the_part_that_cannot_be_written() {
                 ..plain("Trade")
             }),
             says(&Contract {
-                rules: vec![Rule {
+                rules: vec![ContractRule {
                     title: "t".to_owned(),
                     sql: String::new(),
                     on_fail: None

@@ -1,7 +1,7 @@
 //! A new process uses the results of an earlier one, unless they are outdated.
 
 use crate::support::{codes, contract, copy, engine};
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::{CheckReport, Workspace};
 use std::cell::Cell;
 use std::fs;
 use std::path::Path;
@@ -36,7 +36,7 @@ fn small(root: &Path) {
 }
 
 /// Checks with a new workspace, like a new process. Also returns whether the engine was created.
-fn check(root: &Path) -> (Report, bool) {
+fn check(root: &Path) -> (CheckReport, bool) {
     let made = Cell::new(false);
     let report = Workspace::open(root, None).unwrap().check(|| {
         made.set(true);
@@ -45,7 +45,7 @@ fn check(root: &Path) -> (Report, bool) {
     (report.unwrap(), made.get())
 }
 
-fn ran(report: &Report) -> (usize, usize, usize) {
+fn ran(report: &CheckReport) -> (usize, usize, usize) {
     (
         report.stats.parsed,
         report.stats.summarised,

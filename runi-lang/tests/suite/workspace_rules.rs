@@ -1,10 +1,10 @@
 //! Rules for the whole workspace: unique names, existing files, dependencies between scenarios.
 
 use crate::support::{self, codes, contract, copy, engine, shown};
-use runi_lang::workspace::{OpenError, Report, Workspace};
+use runi_lang::workspace::{CheckReport, OpenError, Workspace};
 use std::path::Path;
 
-fn check(files: &[(&str, &str)]) -> Report {
+fn check(files: &[(&str, &str)]) -> CheckReport {
     support::check(files).1
 }
 
@@ -58,8 +58,8 @@ fn names_are_unique_across_files() {
         .find(|d| d.code == "E0605")
         .unwrap()
         .labels[0];
-    assert_eq!(first.place.path, "contracts/a.contract");
-    assert!(first.place.text_range().is_some());
+    assert_eq!(first.span.path, "contracts/a.contract");
+    assert!(first.span.text_range().is_some());
 }
 
 #[test]
@@ -361,7 +361,7 @@ fn misplaced_files_are_reported() {
         report
             .diagnostics
             .iter()
-            .find(|d| d.place.path == path)
+            .find(|d| d.span.path == path)
             .and_then(|d| d.help.clone())
             .unwrap()
     };

@@ -16,7 +16,7 @@ use std::fmt;
 /// and existing data, satisfy the new contract.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Verdict {
+pub enum CompatibilityVerdict {
     Compatible,
     /// Runi cannot tell whether it breaks anything, so a person has to review it.
     Review,
@@ -27,7 +27,7 @@ pub enum Verdict {
     Drift,
 }
 
-impl Verdict {
+impl CompatibilityVerdict {
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -45,7 +45,7 @@ impl Verdict {
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for CompatibilityVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }
@@ -56,7 +56,7 @@ impl fmt::Display for Verdict {
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 #[serde(rename_all = "lowercase")]
-pub enum Bump {
+pub enum VersionBump {
     #[default]
     None,
     Patch,
@@ -64,7 +64,7 @@ pub enum Bump {
     Major,
 }
 
-impl fmt::Display for Bump {
+impl fmt::Display for VersionBump {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::None => "none",
@@ -78,13 +78,13 @@ impl fmt::Display for Bump {
 /// How a break of a rule is reported. Only `Deny` makes `runi diff` fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Level {
+pub enum RuleLevel {
     Allow,
     Warn,
     Deny,
 }
 
-impl Level {
+impl RuleLevel {
     /// The name in `Runi.toml`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
@@ -99,7 +99,7 @@ impl Level {
 /// The part of a contract or scenario that a rule is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Group {
+pub enum RuleGroup {
     /// Fields, types, nullability, enums, defaults.
     Schema,
     Semantics,
@@ -116,7 +116,7 @@ pub enum Group {
 /// Whether the `@compatibility` mode of a contract can switch a rule off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Scope {
+pub enum RuleScope {
     /// A break counts only if the mode protects the side that breaks.
     Compatibility,
     /// A break counts under every mode.
@@ -125,33 +125,33 @@ pub enum Scope {
 
 /// One case of a rule whose verdict depends on more than the kind of change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Case {
+pub struct RuleCase {
     /// The condition, such as `the field has a default`.
     pub when: &'static str,
-    pub consumer: Verdict,
-    pub producer: Verdict,
+    pub consumer: CompatibilityVerdict,
+    pub producer: CompatibilityVerdict,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rule {
+pub struct CompatibilityRule {
     /// A letter for the family and three digits, such as `F002`. An id is never reused.
     pub id: &'static str,
     /// For example `required-field-added`.
     pub name: &'static str,
-    pub group: Group,
+    pub group: RuleGroup,
     /// What changed, in one line without a final period.
     pub summary: &'static str,
     /// Who is affected, why, and what to do instead. This is Markdown.
     pub explanation: &'static str,
-    pub consumer: Verdict,
-    pub producer: Verdict,
+    pub consumer: CompatibilityVerdict,
+    pub producer: CompatibilityVerdict,
     /// Special cases with other verdicts.
-    pub cases: &'static [Case],
+    pub cases: &'static [RuleCase],
     /// The version bump that it requires.
-    pub bump: Bump,
+    pub bump: VersionBump,
     /// The level, unless `Runi.toml` sets another one.
-    pub level: Level,
-    pub scope: Scope,
+    pub level: RuleLevel,
+    pub scope: RuleScope,
     /// How other tools grade the change, such as `buf: FIELD_NO_DELETE`.
     pub other_tools: &'static str,
 }

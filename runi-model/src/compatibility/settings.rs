@@ -1,27 +1,29 @@
 //! `[compatibility]` of `Runi.toml`.
 
-use super::{Level, Rule};
-use crate::contract::{Accept, Compatibility, CompatibilityMode, Contract, History};
+use super::{CompatibilityRule, RuleLevel};
+use crate::contract::{
+    AcceptedChange, Compatibility, CompatibilityHistory, CompatibilityMode, Contract,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CompatibilitySettings {
     /// Levels by rule id, from `[compatibility.rules]`.
-    pub levels: BTreeMap<String, Level>,
+    pub levels: BTreeMap<String, RuleLevel>,
     /// The mode of contracts without `@compatibility`; `full` if it is not set.
     pub mode: Option<CompatibilityMode>,
     /// The versions with which such contracts are compared; the last one if it is not set.
-    pub history: Option<History>,
+    pub history: Option<CompatibilityHistory>,
     /// Approved changes that make these settings weaker.
     #[serde(default)]
-    pub accepted: Vec<Accept>,
+    pub accepted: Vec<AcceptedChange>,
 }
 
 impl CompatibilitySettings {
     /// The level in `Runi.toml`, or else the default level of the rule.
     #[must_use]
-    pub fn level(&self, rule: &Rule) -> Level {
+    pub fn level(&self, rule: &CompatibilityRule) -> RuleLevel {
         self.levels.get(rule.id).copied().unwrap_or(rule.level)
     }
 

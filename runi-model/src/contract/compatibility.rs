@@ -10,7 +10,7 @@ use std::str::FromStr;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Compatibility {
     pub mode: CompatibilityMode,
-    pub history: History,
+    pub history: CompatibilityHistory,
 }
 
 /// The sides that a change must not break.
@@ -43,7 +43,7 @@ impl CompatibilityMode {
 /// The earlier versions with which a change is compared. Written as `last`, `transitive` or `since:TAG`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum History {
+pub enum CompatibilityHistory {
     #[default]
     Last,
     Transitive,
@@ -51,7 +51,7 @@ pub enum History {
     Since(String),
 }
 
-impl fmt::Display for History {
+impl fmt::Display for CompatibilityHistory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Last => f.write_str("last"),
@@ -61,7 +61,7 @@ impl fmt::Display for History {
     }
 }
 
-impl FromStr for History {
+impl FromStr for CompatibilityHistory {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match (text, text.strip_prefix("since:").map(str::trim)) {

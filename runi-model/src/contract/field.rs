@@ -1,6 +1,6 @@
 //! Fields of contracts: type, rules and sensitivity.
 
-use super::{Classification, Key, OnFail, present};
+use super::{Classification, OnFail, UniqueKey, present};
 use crate::scalar::Date;
 use crate::types::DataType;
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub struct FieldRules {
     )]
     pub required: Option<Option<OnFail>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub unique: Option<Key>,
+    pub unique: Option<UniqueKey>,
     /// `@range(min=, max=, exclusive=)`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub range: Option<ValueRange>,

@@ -5,11 +5,11 @@ mod compatibility;
 mod field;
 
 pub use classification::Classification;
-pub use compatibility::{Compatibility, CompatibilityMode, History};
+pub use compatibility::{Compatibility, CompatibilityHistory, CompatibilityMode};
 pub use field::{Field, FieldRules, Mask, Sensitivity, ValueRange};
 
 use crate::lookup::position;
-use crate::scalar::{Date, Duration, Version};
+use crate::scalar::{Date, Duration, SemanticVersion};
 use crate::schema::{Column, Schema};
 use serde::{Deserialize, Serialize};
 
@@ -21,9 +21,9 @@ pub struct Contract {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub doc: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub version: Option<Version>,
+    pub version: Option<SemanticVersion>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub owner: Option<Owner>,
+    pub owner: Option<ContractOwner>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub classification: Option<Classification>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
@@ -32,11 +32,11 @@ pub struct Contract {
     pub fields: Vec<Field>,
     /// `@key` and `@unique` of the contract.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub keys: Vec<Key>,
+    pub keys: Vec<UniqueKey>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub rules: Vec<Rule>,
+    pub rules: Vec<ContractRule>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub references: Vec<Reference>,
+    pub references: Vec<ForeignKey>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub freshness: Option<Freshness>,
     /// How long rows are kept. This is information for consumers; runs do not delete anything.
@@ -53,11 +53,11 @@ pub struct Contract {
     pub on_fail: OnFail,
     pub drift: DriftPolicy,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub renamed: Vec<Renamed>,
+    pub renamed: Vec<RenamedField>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub reserved: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub accepted: Vec<Accept>,
+    pub accepted: Vec<AcceptedChange>,
 }
 
 /// The values of `@format`.
@@ -67,7 +67,7 @@ pub const FORMATS: &[&str] = &[
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Owner {
+pub struct ContractOwner {
     pub name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub contact: Option<String>,
@@ -148,11 +148,11 @@ impl Contract {
 
 /// Columns whose combined values are unique in a source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Key {
+pub struct UniqueKey {
     pub columns: Vec<String>,
     /// Whether this is a `@key`, whose columns are also required, or a `@unique`.
     pub primary: bool,
-    pub duplicates: Duplicates,
+    pub duplicates: DuplicatePolicy,
     /// The column that decides which of the valid rows is the first or the last, before their order in the source does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<String>,
@@ -163,7 +163,7 @@ pub struct Key {
 /// Which rows with a duplicate key are invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Duplicates {
+pub enum DuplicatePolicy {
     #[default]
     RejectAll,
     /// All but the first valid one, by file and row.
@@ -172,7 +172,7 @@ pub enum Duplicates {
     KeepLast,
 }
 
-impl Duplicates {
+impl DuplicatePolicy {
     pub const ALL: [Self; 3] = [Self::RejectAll, Self::KeepFirst, Self::KeepLast];
 
     /// The name in a contract.
@@ -188,7 +188,7 @@ impl Duplicates {
 
 /// `@rule "title": expression`, over the fields of one row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rule {
+pub struct ContractRule {
     /// The title, or the expression if there is none.
     pub title: String,
     /// SQL. The rule is broken if the result is false; null passes.
@@ -199,7 +199,7 @@ pub struct Rule {
 
 /// `@references(column, Contract.column)`: each value must occur in the valid rows of the other contract's source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reference {
+pub struct ForeignKey {
     pub column: String,
     pub contract: String,
     pub target: String,
@@ -216,7 +216,7 @@ pub struct Freshness {
 
 /// `@renamed_from(old, to=new, until=date)`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Renamed {
+pub struct RenamedField {
     /// The old name. Sources may use it until the date.
     pub from: String,
     /// The current name.
@@ -228,7 +228,7 @@ pub struct Renamed {
 
 /// `@accept(RULE, on=field, until=date, because="…", by="@who")`: an accepted breaking change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Accept {
+pub struct AcceptedChange {
     /// The compatibility rule, such as `F004`.
     pub rule: String,
     /// The field that changes.
@@ -243,7 +243,7 @@ pub struct Accept {
 
 /// `@release(field, because="…", by="@who", until=date)` below a step: what the step computes from a sensitive field may leave unmasked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Release {
+pub struct PrivacyRelease {
     /// `field` or `Contract.field`.
     pub field: String,
     pub because: String,

@@ -1,20 +1,20 @@
 //! Diagnostics as plain values: a code, spans, help and fixes. Nothing here prints.
 //!
 //! A check builds a diagnostic with a function of [`crate::diagnostics`], a query returns it in a list, and the outermost caller resolves
-//! its spans and passes it to a renderer. A span in *another* file names an item instead of an offset ([`At::Item`]), so that moving a
+//! its spans and passes it to a renderer. A span in *another* file names an item instead of an offset ([`SpanTarget::Item`]), so that moving a
 //! line in that file does not re-run the check.
 
-mod place;
 pub mod render;
+mod span;
 
-pub use place::{At, ItemPath, Place};
+pub use span::{DiagnosticSpan, ItemPath, SpanTarget};
 pub use text_size::{TextRange, TextSize};
 
 use serde::{Deserialize, Serialize};
 
 /// A diagnostic code. Codes are never reused or renumbered. The modules of [`crate::diagnostics`] declare them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Code {
+pub struct DiagnosticCode {
     /// `E` or `W` and four digits.
     pub id: &'static str,
     /// In kebab case.
@@ -60,11 +60,11 @@ pub enum Applicability {
 
 /// One replacement in one file.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Edit {
+pub struct FileEdit {
     /// Workspace-relative path with `/`.
     pub path: String,
     /// The bytes that are replaced.
-    #[serde(with = "place::range")]
+    #[serde(with = "span::range")]
     pub range: TextRange,
     /// The replacement.
     pub text: String,
@@ -77,13 +77,14 @@ pub struct Fix {
     pub title: String,
     pub applicability: Applicability,
     /// Applied all together or not at all.
-    pub edits: Vec<Edit>,
+    pub edits: Vec<FileEdit>,
 }
 
 /// A secondary span with a short explanation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Label {
-    pub place: Place,
+pub struct DiagnosticLabel {
+    #[serde(rename = "place")]
+    pub span: DiagnosticSpan,
     pub message: String,
 }
 
@@ -94,10 +95,11 @@ pub struct Diagnostic {
     pub severity: Severity,
     /// One line in lower case, without a full stop.
     pub message: String,
-    pub place: Place,
+    #[serde(rename = "place")]
+    pub span: DiagnosticSpan,
     /// A short phrase under the primary span; may be empty.
     pub label: String,
-    pub labels: Vec<Label>,
+    pub labels: Vec<DiagnosticLabel>,
     /// Additional facts, each in lower case without a full stop.
     pub notes: Vec<String>,
     /// The next thing to do.
@@ -125,12 +127,12 @@ fn shorten(text: String) -> String {
 
 impl Diagnostic {
     #[must_use]
-    pub fn new(code: &Code, place: Place, message: impl Into<String>) -> Self {
+    pub fn new(code: &DiagnosticCode, span: DiagnosticSpan, message: impl Into<String>) -> Self {
         Self {
             code: code.id.to_owned(),
             severity: code.severity,
             message: shorten(message.into()),
-            place,
+            span,
             label: String::new(),
             labels: Vec::new(),
             notes: Vec::new(),
@@ -147,9 +149,9 @@ impl Diagnostic {
     }
 
     #[must_use]
-    pub fn with_secondary(mut self, place: Place, message: impl Into<String>) -> Self {
-        self.labels.push(Label {
-            place,
+    pub fn with_secondary(mut self, span: DiagnosticSpan, message: impl Into<String>) -> Self {
+        self.labels.push(DiagnosticLabel {
+            span,
             message: shorten(message.into()),
         });
         self
@@ -176,11 +178,11 @@ impl Diagnostic {
         range: TextRange,
         text: impl Into<String>,
     ) -> Self {
-        let path = self.place.path.clone();
+        let path = self.span.path.clone();
         self.fixes.push(Fix {
             title: title.into(),
             applicability,
-            edits: vec![Edit {
+            edits: vec![FileEdit {
                 path,
                 range,
                 text: text.into(),
@@ -192,7 +194,7 @@ impl Diagnostic {
     /// Adds a fix that replaces the text at the primary span. If this span has no range, there is nothing to replace and no fix.
     #[must_use]
     pub fn with_replacement(self, applicability: Applicability, text: impl Into<String>) -> Self {
-        let Some(range) = self.place.text_range() else {
+        let Some(range) = self.span.text_range() else {
             return self;
         };
         let text = text.into();

@@ -1,6 +1,6 @@
 //! Scenarios that cannot follow a PostgreSQL table, and servers that do not send its changes.
 
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 
 codes! {
     /// A step, a contract or a sink with which a follower would differ from its table.
@@ -16,11 +16,11 @@ codes! {
 
 #[must_use]
 pub fn cannot_follow(
-    place: Place,
+    span: DiagnosticSpan,
     message: impl Into<String>,
     help: impl Into<String>,
 ) -> Diagnostic {
-    Diagnostic::new(&CANNOT_FOLLOW, place, message)
+    Diagnostic::new(&CANNOT_FOLLOW, span, message)
         .with_note("after each batch, a CDC stream's output must have the rows that one run over the whole table would write")
         .with_help(help)
 }

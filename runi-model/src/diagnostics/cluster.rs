@@ -1,7 +1,7 @@
 //! Errors of clusters, and of the schedules that they follow.
 
 use super::suggest::{did_you_mean, suggest_name};
-use crate::diagnostic::{Applicability, Diagnostic, Place};
+use crate::diagnostic::{Applicability, Diagnostic, DiagnosticSpan};
 
 codes! {
     /// Too few members have room on their disks to store a change.
@@ -19,16 +19,16 @@ codes! {
 }
 
 #[must_use]
-pub fn bad_cron(place: Place, reason: &str) -> Diagnostic {
-    Diagnostic::new(&BAD_CRON, place, format!("this is not a cron pattern: {reason}"))
+pub fn bad_cron(span: DiagnosticSpan, reason: &str) -> Diagnostic {
+    Diagnostic::new(&BAD_CRON, span, format!("this is not a cron pattern: {reason}"))
         .with_help("write the minute, the hour, the day of the month, the month and the day of the week, such as `\"30 6 * * MON-FRI\"`")
 }
 
 #[must_use]
-pub fn never_due(place: Place, pattern: &str) -> Diagnostic {
+pub fn never_due(span: DiagnosticSpan, pattern: &str) -> Diagnostic {
     Diagnostic::new(
         &NEVER_DUE,
-        place,
+        span,
         format!("no time matches `{pattern}`, so the scenario would never run"),
     )
     .with_help("choose a day that the month has; `L` stands for its last day")
@@ -36,8 +36,8 @@ pub fn never_due(place: Place, pattern: &str) -> Diagnostic {
 
 /// `known` has the names of all zones.
 #[must_use]
-pub fn unknown_zone(place: Place, name: &str, known: &[String]) -> Diagnostic {
-    let unknown = Diagnostic::new(&UNKNOWN_ZONE, place, format!("unknown time zone `{name}`"));
+pub fn unknown_zone(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
+    let unknown = Diagnostic::new(&UNKNOWN_ZONE, span, format!("unknown time zone `{name}`"));
     let city = |zone: &str| {
         zone.rsplit('/')
             .next()
@@ -57,10 +57,10 @@ pub fn unknown_zone(place: Place, name: &str, known: &[String]) -> Diagnostic {
 }
 
 #[must_use]
-pub fn no_writer(place: Place, scenario: &str) -> Diagnostic {
+pub fn no_writer(span: DiagnosticSpan, scenario: &str) -> Diagnostic {
     Diagnostic::new(
         &NO_WRITER,
-        place,
+        span,
         format!("`{scenario}` has `@schedule(after=inputs)`, but no scenario writes what it reads"),
     )
     .with_note("a cluster only notices what the scenarios of the same workspace publish")
@@ -68,10 +68,10 @@ pub fn no_writer(place: Place, scenario: &str) -> Diagnostic {
 }
 
 #[must_use]
-pub fn unused_executors(place: Place, step: &str) -> Diagnostic {
+pub fn unused_executors(span: DiagnosticSpan, step: &str) -> Diagnostic {
     Diagnostic::new(
         &UNUSED_EXECUTORS,
-        place,
+        span,
         format!("`executors=` has no effect on step `{step}`"),
     )
     .with_label("this step runs on one node, in the embedded engine")

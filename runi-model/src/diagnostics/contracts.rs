@@ -2,7 +2,7 @@
 
 use super::sinks::missing_column_help;
 use super::suggest::{quoted_list, similar_or};
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 use crate::types::DataType;
 
 codes! {
@@ -35,10 +35,10 @@ codes! {
 }
 
 #[must_use]
-pub fn source_without_contract(place: Place, name: &str) -> Diagnostic {
+pub fn source_without_contract(span: DiagnosticSpan, name: &str) -> Diagnostic {
     Diagnostic::new(
         &SOURCE_WITHOUT_CONTRACT,
-        place,
+        span,
         format!("the source `{name}` has no contract"),
     )
     .with_label("its columns are unknown")
@@ -48,15 +48,15 @@ pub fn source_without_contract(place: Place, name: &str) -> Diagnostic {
 /// `rule` is the `@references` in the contract.
 #[must_use]
 pub fn reference_unchecked(
-    place: Place,
+    span: DiagnosticSpan,
     source: &str,
     column: &str,
     contract: &str,
-    rule: Place,
+    rule: DiagnosticSpan,
 ) -> Diagnostic {
     Diagnostic::new(
         &REFERENCE_UNCHECKED,
-        place,
+        span,
         format!("`{source}.{column}` refers to `{contract}`, but this scenario has no source with that contract"),
     )
     .with_label("this reference is not checked")
@@ -66,10 +66,16 @@ pub fn reference_unchecked(
 
 /// `wants` names the types that support the rule, such as `text`.
 #[must_use]
-pub fn rule_type(place: Place, tag: &str, field: &str, ty: &DataType, wants: &str) -> Diagnostic {
+pub fn rule_type(
+    span: DiagnosticSpan,
+    tag: &str,
+    field: &str,
+    ty: &DataType,
+    wants: &str,
+) -> Diagnostic {
     Diagnostic::new(
         &RULE_TYPE,
-        place,
+        span,
         format!("`@{tag}` cannot be used on `{field}`, which has type `{ty}`"),
     )
     .with_label(format!("needs {wants}"))
@@ -78,7 +84,13 @@ pub fn rule_type(place: Place, tag: &str, field: &str, ty: &DataType, wants: &st
 
 /// `min` is greater than `max`, or equal to it although the range is `exclusive`.
 #[must_use]
-pub fn empty_range(place: Place, tag: &str, min: &str, max: &str, exclusive: bool) -> Diagnostic {
+pub fn empty_range(
+    span: DiagnosticSpan,
+    tag: &str,
+    min: &str,
+    max: &str,
+    exclusive: bool,
+) -> Diagnostic {
     let relation = if exclusive {
         "be greater than"
     } else {
@@ -86,7 +98,7 @@ pub fn empty_range(place: Place, tag: &str, min: &str, max: &str, exclusive: boo
     };
     Diagnostic::new(
         &EMPTY_RANGE,
-        place,
+        span,
         format!("`max` of `@{tag}` must {relation} `min`"),
     )
     .with_label(format!("`min` is `{min}`, and `max` is `{max}`"))
@@ -95,10 +107,10 @@ pub fn empty_range(place: Place, tag: &str, min: &str, max: &str, exclusive: boo
 
 /// `why` is the message of the regex compiler.
 #[must_use]
-pub fn bad_pattern(place: Place, pattern: &str, why: &str) -> Diagnostic {
+pub fn bad_pattern(span: DiagnosticSpan, pattern: &str, why: &str) -> Diagnostic {
     Diagnostic::new(
         &BAD_PATTERN,
-        place,
+        span,
         format!("`{pattern}` is not a valid regular expression"),
     )
     .with_label(why.to_owned())
@@ -108,32 +120,32 @@ pub fn bad_pattern(place: Place, pattern: &str, why: &str) -> Diagnostic {
 }
 
 #[must_use]
-pub fn unknown_format(place: Place, name: &str, known: &[String]) -> Diagnostic {
+pub fn unknown_format(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
     let help = format!(
         "use one of {}, or write a pattern with `@matches(\"…\")`",
         quoted_list(known)
     );
-    Diagnostic::new(&UNKNOWN_FORMAT, place, format!("unknown format `{name}`"))
+    Diagnostic::new(&UNKNOWN_FORMAT, span, format!("unknown format `{name}`"))
         .with_label("not a known format")
         .with_help(similar_or(name, known, &help))
 }
 
 #[must_use]
 pub fn bad_reference(
-    place: Place,
+    span: DiagnosticSpan,
     message: impl Into<String>,
     help: impl Into<String>,
 ) -> Diagnostic {
-    Diagnostic::new(&BAD_REFERENCE, place, message)
+    Diagnostic::new(&BAD_REFERENCE, span, message)
         .with_label("cannot be checked")
         .with_help(help)
 }
 
 #[must_use]
-pub fn bad_freshness(place: Place, column: &str, ty: &DataType) -> Diagnostic {
+pub fn bad_freshness(span: DiagnosticSpan, column: &str, ty: &DataType) -> Diagnostic {
     Diagnostic::new(
         &BAD_FRESHNESS,
-        place,
+        span,
         format!("`@freshness` needs a `timestamp` field, but `{column}` is `{ty}`"),
     )
     .with_label("not a `timestamp`")
@@ -142,8 +154,14 @@ pub fn bad_freshness(place: Place, column: &str, ty: &DataType) -> Diagnostic {
 
 /// `why` is a short phrase for the label.
 #[must_use]
-pub fn bad_mask(place: Place, mask: &str, field: &str, ty: &DataType, why: &str) -> Diagnostic {
-    Diagnostic::new(&BAD_MASK, place, format!("`@mask({mask})` cannot be used on `{field}`, which has type `{ty}`"))
+pub fn bad_mask(
+    span: DiagnosticSpan,
+    mask: &str,
+    field: &str,
+    ty: &DataType,
+    why: &str,
+) -> Diagnostic {
+    Diagnostic::new(&BAD_MASK, span, format!("`@mask({mask})` cannot be used on `{field}`, which has type `{ty}`"))
         .with_label(why.to_owned())
         .with_help(
             "use `@mask(redact)`, which works on every type; `hash`, `tokenise`, `encrypt` and `partial` need a `string`, and `generalise` needs a \
@@ -153,26 +171,26 @@ pub fn bad_mask(place: Place, mask: &str, field: &str, ty: &DataType, why: &str)
 
 /// `path` is the cycle, such as `a → b → a`.
 #[must_use]
-pub fn reference_cycle(place: Place, path: &str) -> Diagnostic {
-    Diagnostic::new(&REFERENCE_CYCLE, place, format!("the sources refer to each other in a cycle: {path}"))
+pub fn reference_cycle(span: DiagnosticSpan, path: &str) -> Diagnostic {
+    Diagnostic::new(&REFERENCE_CYCLE, span, format!("the sources refer to each other in a cycle: {path}"))
         .with_label("part of the cycle")
         .with_help("remove one of the `@references`: a source can be checked only after the sources that it refers to")
 }
 
 /// `column` is neither a parameter nor listed in `gives`.
 #[must_use]
-pub fn step_writes(place: Place, column: &str) -> Diagnostic {
-    Diagnostic::new(&STEP_WRITES, place, format!("the step changes `{column}`, which its signature does not declare"))
+pub fn step_writes(span: DiagnosticSpan, column: &str) -> Diagnostic {
+    Diagnostic::new(&STEP_WRITES, span, format!("the step changes `{column}`, which its signature does not declare"))
         .with_label("neither a parameter nor listed in `gives`")
         .with_help(format!("add `gives {column} type` to the signature, or make it a parameter: `{column}: column<type>`"))
 }
 
 /// `column` is the name of a parameter, written without its `$`.
 #[must_use]
-pub fn step_writes_bare(place: Place, column: &str) -> Diagnostic {
+pub fn step_writes_bare(span: DiagnosticSpan, column: &str) -> Diagnostic {
     Diagnostic::new(
         &STEP_WRITES,
-        place,
+        span,
         format!("the parameter `{column}` must be written `${column}`"),
     )
     .with_label(format!("without `$`, this is a column named `{column}`"))
@@ -180,30 +198,38 @@ pub fn step_writes_bare(place: Place, column: &str) -> Diagnostic {
 }
 
 #[must_use]
-pub fn step_gives(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
-    Diagnostic::new(&STEP_GIVES, place, message)
+pub fn step_gives(
+    span: DiagnosticSpan,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
+    Diagnostic::new(&STEP_GIVES, span, message)
         .with_label("does not match the signature")
         .with_help(help)
 }
 
 /// `name` is a column parameter, without its `$`.
 #[must_use]
-pub fn step_nulls(place: Place, name: &str) -> Diagnostic {
-    Diagnostic::new(&STEP_NULLS, place, format!("this may turn a value of `${name}` into null"))
+pub fn step_nulls(span: DiagnosticSpan, name: &str) -> Diagnostic {
+    Diagnostic::new(&STEP_NULLS, span, format!("this may turn a value of `${name}` into null"))
         .with_label("may be null")
         .with_note("scenarios rely on the signature: if a column has no nulls before the step, it must have none after the step")
         .with_help(format!("write `coalesce(…, ${name})`, or add `@then ${name} is not null`"))
 }
 
 #[must_use]
-pub fn step_form(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
-    Diagnostic::new(&STEP_FORM, place, message).with_help(help)
+pub fn step_form(
+    span: DiagnosticSpan,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
+    Diagnostic::new(&STEP_FORM, span, message).with_help(help)
 }
 
 /// `known` are the columns at that point.
 #[must_use]
 pub fn missing_need(
-    place: Place,
+    span: DiagnosticSpan,
     step: &str,
     column: &str,
     ty: &DataType,
@@ -211,7 +237,7 @@ pub fn missing_need(
 ) -> Diagnostic {
     Diagnostic::new(
         &MISSING_NEED,
-        place,
+        span,
         format!("the step `{step}` needs a column `{column}` of type `{ty}`"),
     )
     .with_label(format!("the rows have no column `{column}`"))
@@ -219,10 +245,10 @@ pub fn missing_need(
 }
 
 #[must_use]
-pub fn reserved_name(place: Place, name: &str) -> Diagnostic {
+pub fn reserved_name(span: DiagnosticSpan, name: &str) -> Diagnostic {
     Diagnostic::new(
         &RESERVED_NAME,
-        place,
+        span,
         format!("the name `{name}` is reserved"),
     )
     .with_label("a removed field had this name")
@@ -234,14 +260,14 @@ pub fn reserved_name(place: Place, name: &str) -> Diagnostic {
 /// `rule` is the `@references` in the contract.
 #[must_use]
 pub fn ambiguous_reference(
-    place: Place,
+    span: DiagnosticSpan,
     contract: &str,
     sources: &[String],
-    rule: Place,
+    rule: DiagnosticSpan,
 ) -> Diagnostic {
     Diagnostic::new(
         &AMBIGUOUS_REFERENCE,
-        place,
+        span,
         format!("the reference to `{contract}` is ambiguous: several sources have this contract"),
     )
     .with_label(format!("could refer to any of {}", quoted_list(sources)))

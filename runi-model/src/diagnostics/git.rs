@@ -1,6 +1,6 @@
 //! Errors while reading a git repository and its history.
 
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 
 codes! {
     NOT_A_REPOSITORY = "E0901", "not-a-repository", Error;
@@ -37,7 +37,7 @@ codes! {
 pub fn rejected_entry(path: &str, why: &str) -> Diagnostic {
     Diagnostic::new(
         &REJECTED_ENTRY,
-        Place::file(path),
+        DiagnosticSpan::file(path),
         format!("`{path}` is not read: {why}"),
     )
     .with_help("rename it, or commit its content to this repository as a regular file")

@@ -2,7 +2,7 @@
 
 use super::suggest::similar_or;
 use crate::compatibility::rules;
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 use crate::name::MANIFEST;
 
 codes! {
@@ -19,10 +19,10 @@ codes! {
 }
 
 #[must_use]
-pub fn accept_unknown_rule(place: Place, contract: &str, rule: &str) -> Diagnostic {
+pub fn accept_unknown_rule(span: DiagnosticSpan, contract: &str, rule: &str) -> Diagnostic {
     Diagnostic::new(
         &ACCEPT_UNKNOWN_RULE,
-        place,
+        span,
         format!("`@accept({rule})` on `{contract}` names an unknown compatibility rule"),
     )
     .with_help(similar_or(
@@ -33,10 +33,10 @@ pub fn accept_unknown_rule(place: Place, contract: &str, rule: &str) -> Diagnost
 }
 
 #[must_use]
-pub fn accept_expired(place: Place, contract: &str, rule: &str, until: &str) -> Diagnostic {
+pub fn accept_expired(span: DiagnosticSpan, contract: &str, rule: &str, until: &str) -> Diagnostic {
     Diagnostic::new(
         &ACCEPT_EXPIRED,
-        place,
+        span,
         format!("`@accept({rule})` on `{contract}` was valid until {until} and has expired"),
     )
     .with_help("remove it, or ask an owner to approve a later date")
@@ -44,7 +44,7 @@ pub fn accept_expired(place: Place, contract: &str, rule: &str, until: &str) -> 
 
 #[must_use]
 pub fn accept_not_owner(
-    place: Place,
+    span: DiagnosticSpan,
     contract: &str,
     rule: &str,
     by: &str,
@@ -52,7 +52,7 @@ pub fn accept_not_owner(
 ) -> Diagnostic {
     let message =
         format!("`@accept({rule})` on `{contract}` has no effect: `{by}` does not own this file");
-    Diagnostic::new(&ACCEPT_NOT_OWNER, place, message).with_help(format!(
+    Diagnostic::new(&ACCEPT_NOT_OWNER, span, message).with_help(format!(
         "ask an owner to accept the change, and name them in `by=`; CODEOWNERS lists {}",
         owners.join(", ")
     ))
@@ -66,8 +66,8 @@ pub fn old_version_broken(
     code: &str,
     message: &str,
 ) -> Diagnostic {
-    let place = line.map_or(String::new(), |line| format!(" on line {line}"));
-    Diagnostic::new(&OLD_VERSION_BROKEN, Place::file(path), format!("the old version has an error{place}: {message} ({code})"))
+    let span = line.map_or(String::new(), |line| format!(" on line {line}"));
+    Diagnostic::new(&OLD_VERSION_BROKEN, DiagnosticSpan::file(path), format!("the old version has an error{span}: {message} ({code})"))
         .with_help("declarations with errors are not compared; to compare them, choose a base without errors in this file")
 }
 
@@ -76,18 +76,18 @@ pub fn old_version_broken(
 pub fn not_followed(path: &str, version: &str, why: &str) -> Diagnostic {
     Diagnostic::new(
         &NOT_FOLLOWED,
-        Place::file(path),
+        DiagnosticSpan::file(path),
         format!("{version}, this feature does not compile, so it is unknown what it reads: {why}"),
     )
     .with_help("run `runi check` to see all problems in the working copy")
 }
 
-/// `place` is the path of the workspace's `Runi.toml` or of the file that causes the problem; `version` is as in [`not_followed`].
+/// `span` is the path of the workspace's `Runi.toml` or of the file that causes the problem; `version` is as in [`not_followed`].
 #[must_use]
-pub fn workspace_not_followed(place: &str, name: &str, version: &str, why: &str) -> Diagnostic {
+pub fn workspace_not_followed(span: &str, name: &str, version: &str, why: &str) -> Diagnostic {
     Diagnostic::new(
         &WORKSPACE_NOT_FOLLOWED,
-        Place::file(place),
+        DiagnosticSpan::file(span),
         format!("{version}, the workspace `{name}` of this repository could not be read completely: {why}"),
     )
     .with_help("run `runi check` in its directory to see all problems in the working copy")
@@ -99,7 +99,7 @@ pub fn search_incomplete(version: &str) -> Diagnostic {
     let message = format!(
         "{version}, some directories of the repository could not be searched, so workspaces in them are not checked"
     );
-    Diagnostic::new(&WORKSPACE_NOT_FOLLOWED, Place::file(MANIFEST), message)
+    Diagnostic::new(&WORKSPACE_NOT_FOLLOWED, DiagnosticSpan::file(MANIFEST), message)
         .with_help("check the permissions; directories that are nested too deeply or contain too many files are skipped, too")
 }
 
@@ -108,6 +108,10 @@ pub fn too_many_workspaces(version: &str, limit: usize) -> Diagnostic {
     let message = format!(
         "{version}, the change may affect more than {limit} other workspaces, and only the first {limit} are checked"
     );
-    Diagnostic::new(&WORKSPACE_NOT_FOLLOWED, Place::file(MANIFEST), message)
-        .with_help("run the comparison in the directories of the others, too")
+    Diagnostic::new(
+        &WORKSPACE_NOT_FOLLOWED,
+        DiagnosticSpan::file(MANIFEST),
+        message,
+    )
+    .with_help("run the comparison in the directories of the others, too")
 }

@@ -1,7 +1,7 @@
 //! Errors while importing other formats and exporting to them.
 
 use super::suggest::{alternatives, did_you_mean, nearest};
-use crate::diagnostic::{Applicability, Diagnostic, Place};
+use crate::diagnostic::{Applicability, Diagnostic, DiagnosticSpan};
 
 codes! {
     /// A file that is invalid in its own format.
@@ -20,14 +20,14 @@ codes! {
 
 /// An invalid part of a document; `message` names the part.
 #[must_use]
-pub fn foreign_part(place: Place, message: impl Into<String>) -> Diagnostic {
-    Diagnostic::new(&FOREIGN_UNREADABLE, place, message)
+pub fn foreign_part(span: DiagnosticSpan, message: impl Into<String>) -> Diagnostic {
+    Diagnostic::new(&FOREIGN_UNREADABLE, span, message)
 }
 
 /// `what` is the kind of value, such as `classification`; `known` are all valid values, or empty when there are too many to list.
 #[must_use]
 pub fn foreign_value(
-    place: Place,
+    span: DiagnosticSpan,
     what: &str,
     value: &str,
     why: &str,
@@ -35,7 +35,7 @@ pub fn foreign_value(
 ) -> Diagnostic {
     let diagnostic = Diagnostic::new(
         &FOREIGN_VALUE,
-        place,
+        span,
         format!("`{value}` is not a valid {what}"),
     )
     .with_label(why);
@@ -48,8 +48,8 @@ pub fn foreign_value(
 
 /// A problem that the contract parser found in a tag, moved to the location of the tag in the source file.
 #[must_use]
-pub fn foreign_tag(place: Place, problem: &Diagnostic) -> Diagnostic {
-    let mut diagnostic = Diagnostic::new(&FOREIGN_VALUE, place, problem.message.clone());
+pub fn foreign_tag(span: DiagnosticSpan, problem: &Diagnostic) -> Diagnostic {
+    let mut diagnostic = Diagnostic::new(&FOREIGN_VALUE, span, problem.message.clone());
     diagnostic.help.clone_from(&problem.help);
     diagnostic.notes.clone_from(&problem.notes);
     diagnostic
@@ -57,10 +57,10 @@ pub fn foreign_tag(place: Place, problem: &Diagnostic) -> Diagnostic {
 
 /// `known` are the types that `--type` accepts for this source.
 #[must_use]
-pub fn foreign_type(place: Place, name: &str, known: &[&str]) -> Diagnostic {
+pub fn foreign_type(span: DiagnosticSpan, name: &str, known: &[&str]) -> Diagnostic {
     let diagnostic = Diagnostic::new(
         &FOREIGN_TYPE,
-        place,
+        span,
         format!("the source has no type `{name}` that can become a contract"),
     );
     match nearest(name, known.iter().copied()) {
@@ -74,18 +74,18 @@ pub fn foreign_type(place: Place, name: &str, known: &[&str]) -> Diagnostic {
 
 /// `path` are the fields that lead from the type back to itself.
 #[must_use]
-pub fn endless_type(place: Place, name: &str, path: &[String]) -> Diagnostic {
-    Diagnostic::new(&ENDLESS_TYPE, place, format!("`{name}` contains itself"))
+pub fn endless_type(span: DiagnosticSpan, name: &str, path: &[String]) -> Diagnostic {
+    Diagnostic::new(&ENDLESS_TYPE, span, format!("`{name}` contains itself"))
         .with_label(format!("through `{}`", path.join(".")))
         .with_help("skip this field (`json:\"-\"` in Go, `#[runi(skip)]` in Rust), or give it a type that is not recursive")
 }
 
 /// `at` is the part of the contract, `why` a clause without a full stop.
 #[must_use]
-pub fn unwritable(place: Place, at: &str, why: &str) -> Diagnostic {
+pub fn unwritable(span: DiagnosticSpan, at: &str, why: &str) -> Diagnostic {
     Diagnostic::new(
         &UNWRITABLE,
-        place,
+        span,
         format!("`{at}` cannot be written in a contract"),
     )
     .with_note(why)

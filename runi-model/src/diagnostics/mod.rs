@@ -8,14 +8,14 @@ macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $id:literal, $kebab:literal, $severity:ident;)*) => {
         $(
             $(#[$doc])*
-            pub const $name: $crate::diagnostic::Code = $crate::diagnostic::Code {
+            pub const $name: $crate::diagnostic::DiagnosticCode = $crate::diagnostic::DiagnosticCode {
                 id: $id,
                 name: $kebab,
                 severity: $crate::diagnostic::Severity::$severity,
                 page: include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/errors/", $id, ".md")),
             };
         )*
-        pub const ALL: &[&$crate::diagnostic::Code] = &[$(&$name),*];
+        pub const ALL: &[&$crate::diagnostic::DiagnosticCode] = &[$(&$name),*];
     };
 }
 
@@ -47,10 +47,10 @@ pub mod workspace;
 
 pub use suggest::{nearest, nearest_word, quoted_list, similar_names};
 
-use crate::diagnostic::Code;
+use crate::diagnostic::DiagnosticCode;
 
 /// The codes of each group.
-const GROUPS: &[&[&Code]] = &[
+const GROUPS: &[&[&DiagnosticCode]] = &[
     syntax::ALL,
     names::ALL,
     types::ALL,
@@ -78,7 +78,7 @@ const GROUPS: &[&[&Code]] = &[
 ];
 
 /// All codes, ordered by number.
-pub fn all() -> impl Iterator<Item = &'static Code> {
+pub fn all() -> impl Iterator<Item = &'static DiagnosticCode> {
     let mut codes = GROUPS.concat();
     codes.sort_by_key(|code| (code.id.get(1..).unwrap_or_default(), code.id));
     codes.into_iter()
@@ -86,7 +86,7 @@ pub fn all() -> impl Iterator<Item = &'static Code> {
 
 /// Finds a code by its id, ignoring case.
 #[must_use]
-pub fn find(id: &str) -> Option<&'static Code> {
+pub fn find(id: &str) -> Option<&'static DiagnosticCode> {
     GROUPS
         .iter()
         .copied()

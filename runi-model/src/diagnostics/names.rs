@@ -1,7 +1,7 @@
 //! Names that are unknown, ambiguous or used twice, and invalid arguments.
 
 use super::suggest::{did_you_mean, nearest, quoted_list, replacement, similar_or, suggest_name};
-use crate::diagnostic::{Applicability, Diagnostic, Place, TextRange};
+use crate::diagnostic::{Applicability, Diagnostic, DiagnosticSpan, TextRange};
 use crate::ir::ConnectorType;
 
 codes! {
@@ -40,10 +40,10 @@ codes! {
 
 /// `known` are all contracts of the workspace.
 #[must_use]
-pub fn unknown_contract(place: Place, name: &str, known: &[String]) -> Diagnostic {
+pub fn unknown_contract(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
     let diagnostic = Diagnostic::new(
         &UNKNOWN_CONTRACT,
-        place,
+        span,
         format!("unknown contract `{name}`"),
     )
     .with_label("no contract has this name");
@@ -57,14 +57,19 @@ pub fn unknown_contract(place: Place, name: &str, known: &[String]) -> Diagnosti
 
 /// `view` is the source or step that was named, or empty for the current rows; `known` are its columns.
 #[must_use]
-pub fn unknown_column(place: Place, name: &str, view: &str, known: &[String]) -> Diagnostic {
+pub fn unknown_column(
+    span: DiagnosticSpan,
+    name: &str,
+    view: &str,
+    known: &[String],
+) -> Diagnostic {
     let message = if view.is_empty() {
         format!("unknown column `{name}`")
     } else {
         format!("unknown column `{name}` in `{view}`")
     };
     let diagnostic =
-        Diagnostic::new(&UNKNOWN_COLUMN, place, message).with_label("no such column at this point");
+        Diagnostic::new(&UNKNOWN_COLUMN, span, message).with_label("no such column at this point");
     let help = if known.is_empty() {
         "no columns are known at this point".to_owned()
     } else {
@@ -75,10 +80,10 @@ pub fn unknown_column(place: Place, name: &str, view: &str, known: &[String]) ->
 
 /// `later` is true when a step further down has this name.
 #[must_use]
-pub fn unknown_view(place: Place, name: &str, known: &[String], later: bool) -> Diagnostic {
+pub fn unknown_view(span: DiagnosticSpan, name: &str, known: &[String], later: bool) -> Diagnostic {
     let diagnostic = Diagnostic::new(
         &UNKNOWN_VIEW,
-        place,
+        span,
         format!("unknown source or step `{name}`"),
     );
     if later {
@@ -99,12 +104,12 @@ pub fn unknown_view(place: Place, name: &str, known: &[String], later: bool) -> 
 /// `elsewhere` are the domains that define a step of this name.
 #[must_use]
 pub fn unknown_step(
-    place: Place,
+    span: DiagnosticSpan,
     name: &str,
     known: &[String],
     elsewhere: &[String],
 ) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_STEP, place, format!("unknown step `{name}`"));
+    let diagnostic = Diagnostic::new(&UNKNOWN_STEP, span, format!("unknown step `{name}`"));
     if elsewhere.is_empty() {
         return suggest_name(
             diagnostic.with_label("has no body here, and no `Step:` defines it"),
@@ -114,7 +119,7 @@ pub fn unknown_step(
         );
     }
 
-    let range = diagnostic.place.text_range();
+    let range = diagnostic.span.text_range();
     let arguments: Vec<String> = elsewhere
         .iter()
         .map(|domain| format!("`domain={domain}`"))
@@ -138,18 +143,18 @@ pub fn unknown_step(
 
 /// As [`unknown_step`], when the file at `path` defines the step without a domain.
 #[must_use]
-pub fn step_without_domain(place: Place, name: &str, path: &str) -> Diagnostic {
-    Diagnostic::new(&UNKNOWN_STEP, place, format!("unknown step `{name}`"))
+pub fn step_without_domain(span: DiagnosticSpan, name: &str, path: &str) -> Diagnostic {
+    Diagnostic::new(&UNKNOWN_STEP, span, format!("unknown step `{name}`"))
         .with_label("not defined in this file or in this domain")
         .with_help(format!("`{path}` defines it without a domain: add `@module(domain=…)` above it there, and the same `domain=…` here"))
 }
 
 /// Each candidate names the step and its file, such as `Name@1 in features/a.dsl`.
 #[must_use]
-pub fn ambiguous_step(place: Place, name: &str, candidates: &[String]) -> Diagnostic {
+pub fn ambiguous_step(span: DiagnosticSpan, name: &str, candidates: &[String]) -> Diagnostic {
     Diagnostic::new(
         &AMBIGUOUS_STEP,
-        place,
+        span,
         format!("`{name}` has more than one definition"),
     )
     .with_label("ambiguous")
@@ -161,13 +166,18 @@ pub fn ambiguous_step(place: Place, name: &str, candidates: &[String]) -> Diagno
 
 /// `kind` is `view` for a source or a step; `first` is the first definition, if it has a span.
 #[must_use]
-pub fn duplicate_name(place: Place, kind: &str, name: &str, first: Option<Place>) -> Diagnostic {
+pub fn duplicate_name(
+    span: DiagnosticSpan,
+    kind: &str,
+    name: &str,
+    first: Option<DiagnosticSpan>,
+) -> Diagnostic {
     let (kind, help) = if kind == "view" {
         ("source or step", "rename one of them with `as name`")
     } else {
         (kind, "rename one of them")
     };
-    let diagnostic = Diagnostic::new(&DUPLICATE_NAME, place, format!("duplicate {kind} `{name}`"))
+    let diagnostic = Diagnostic::new(&DUPLICATE_NAME, span, format!("duplicate {kind} `{name}`"))
         .with_label("this name is already taken")
         .with_help(help);
     match first {
@@ -244,10 +254,10 @@ const FOREIGN_FUNCTIONS: &[(&str, &str)] = &[
 
 /// `known` are functions with similar names.
 #[must_use]
-pub fn unknown_function(place: Place, name: &str, known: &[String]) -> Diagnostic {
+pub fn unknown_function(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
     let diagnostic = Diagnostic::new(
         &UNKNOWN_FUNCTION,
-        place,
+        span,
         format!("unknown function `{name}`"),
     )
     .with_label("no such function");
@@ -265,10 +275,10 @@ pub fn unknown_function(place: Place, name: &str, known: &[String]) -> Diagnosti
 
 /// `known` are the step's parameters.
 #[must_use]
-pub fn unknown_parameter(place: Place, name: &str, known: &[String]) -> Diagnostic {
+pub fn unknown_parameter(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
     let diagnostic = Diagnostic::new(
         &UNKNOWN_PARAMETER,
-        place,
+        span,
         format!("unknown parameter `{name}`"),
     )
     .with_label("the step has no such parameter");
@@ -282,7 +292,7 @@ pub fn unknown_parameter(place: Place, name: &str, known: &[String]) -> Diagnost
 
 /// `$name` in SQL.
 #[must_use]
-pub fn unknown_sql_parameter(place: Place, name: &str) -> Diagnostic {
+pub fn unknown_sql_parameter(span: DiagnosticSpan, name: &str) -> Diagnostic {
     let help = match name {
         "start" | "end" => "add `@interval(day)` to the scenario".to_owned(),
         // `${name}` is the form for paths.
@@ -293,7 +303,7 @@ pub fn unknown_sql_parameter(place: Place, name: &str) -> Diagnostic {
     };
     Diagnostic::new(
         &UNKNOWN_PARAMETER,
-        place,
+        span,
         format!("unknown parameter `${name}`"),
     )
     .with_label("neither a parameter of the step nor a variable")
@@ -301,10 +311,10 @@ pub fn unknown_sql_parameter(place: Place, name: &str) -> Diagnostic {
 }
 
 #[must_use]
-pub fn missing_parameter(place: Place, step: &str, name: &str, ty: &str) -> Diagnostic {
+pub fn missing_parameter(span: DiagnosticSpan, step: &str, name: &str, ty: &str) -> Diagnostic {
     Diagnostic::new(
         &MISSING_PARAMETER,
-        place,
+        span,
         format!("the step `{step}` needs a value for `{name}`"),
     )
     .with_label(format!("`{name}: {ty}` is missing"))
@@ -313,7 +323,7 @@ pub fn missing_parameter(place: Place, step: &str, name: &str, ty: &str) -> Diag
 
 #[must_use]
 pub fn unknown_connector(
-    place: Place,
+    span: DiagnosticSpan,
     name: &str,
     of_plugins: impl Iterator<Item = String>,
 ) -> Diagnostic {
@@ -323,7 +333,7 @@ pub fn unknown_connector(
         .collect();
     let diagnostic = Diagnostic::new(
         &UNKNOWN_CONNECTOR,
-        place,
+        span,
         format!("unknown connector `{name}`"),
     )
     .with_label("not a connector type");
@@ -342,7 +352,7 @@ pub fn unknown_connector(
 /// `kind` is the table of the environment, `sources` or `sinks`; `name` is the source or sink.
 #[must_use]
 pub fn connector_not_available(
-    place: Place,
+    span: DiagnosticSpan,
     location: &str,
     kind: &str,
     name: &str,
@@ -350,7 +360,7 @@ pub fn connector_not_available(
 ) -> Diagnostic {
     Diagnostic::new(
         &CONNECTOR_NOT_AVAILABLE,
-        place,
+        span,
         format!("the connector `{location}` is not available in the environment `{environment}`"),
     )
     .with_label("not supported by this build")
@@ -361,24 +371,24 @@ pub fn connector_not_available(
 
 #[must_use]
 pub fn connector_argument(
-    place: Place,
+    span: DiagnosticSpan,
     message: impl Into<String>,
     help: impl Into<String>,
 ) -> Diagnostic {
-    Diagnostic::new(&CONNECTOR_ARGUMENT, place, message).with_help(help)
+    Diagnostic::new(&CONNECTOR_ARGUMENT, span, message).with_help(help)
 }
 
 /// `known` are the variables of the environment.
 #[must_use]
 pub fn unknown_variable(
-    place: Place,
+    span: DiagnosticSpan,
     name: &str,
     environment: &str,
     known: &[String],
 ) -> Diagnostic {
     let diagnostic = Diagnostic::new(
         &UNKNOWN_VARIABLE,
-        place,
+        span,
         format!("variable `{name}` is not set in the environment `{environment}`"),
     )
     .with_label(format!("`${{{name}}}` has no value"));
@@ -396,15 +406,15 @@ pub fn unknown_variable(
 /// A scenario of `layer` reads the table or path `what` of the higher layer `other`.
 #[must_use]
 pub fn layer_order(
-    place: Place,
+    span: DiagnosticSpan,
     layer: &str,
     other: &str,
     what: &str,
-    writer: Option<Place>,
+    writer: Option<DiagnosticSpan>,
 ) -> Diagnostic {
     let diagnostic = Diagnostic::new(
         &LAYER_ORDER,
-        place,
+        span,
         format!("a {layer} scenario cannot read from the {other} layer"),
     )
     .with_label(format!("`{what}` belongs to the {other} layer"))
@@ -417,8 +427,8 @@ pub fn layer_order(
 
 /// `known` are all herds of the workspace.
 #[must_use]
-pub fn unknown_herd(place: Place, name: &str, known: &[String]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_HERD, place, format!("unknown herd `{name}`"))
+pub fn unknown_herd(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
+    let diagnostic = Diagnostic::new(&UNKNOWN_HERD, span, format!("unknown herd `{name}`"))
         .with_label("no herd has this name");
     suggest_name(
         diagnostic,
@@ -430,7 +440,7 @@ pub fn unknown_herd(place: Place, name: &str, known: &[String]) -> Diagnostic {
 
 #[must_use]
 pub fn exceeds_quota(
-    place: Place,
+    span: DiagnosticSpan,
     herd: &str,
     resource: &str,
     has_step_slices: bool,
@@ -441,7 +451,7 @@ pub fn exceeds_quota(
     };
     Diagnostic::new(
         &EXCEEDS_QUOTA,
-        place,
+        span,
         format!("the scenario needs more `{resource}` than its herd `{herd}` may use"),
     )
     .with_label(label)
@@ -451,10 +461,10 @@ pub fn exceeds_quota(
 }
 
 #[must_use]
-pub fn ambiguous_column(place: Place, name: &str) -> Diagnostic {
+pub fn ambiguous_column(span: DiagnosticSpan, name: &str) -> Diagnostic {
     Diagnostic::new(
         &AMBIGUOUS_COLUMN,
-        place,
+        span,
         format!("the column `{name}` is ambiguous"),
     )
     .with_label("more than one source or step has this column")
@@ -464,11 +474,11 @@ pub fn ambiguous_column(place: Place, name: &str) -> Diagnostic {
 }
 
 #[must_use]
-pub fn double_quoted_string(place: Place, text: &str) -> Diagnostic {
+pub fn double_quoted_string(span: DiagnosticSpan, text: &str) -> Diagnostic {
     let literal = crate::sql::literal(text);
     Diagnostic::new(
         &DOUBLE_QUOTED_STRING,
-        place,
+        span,
         format!("there is no column `\"{text}\"`"),
     )
     .with_label("double quotes mark a name, not text")
@@ -480,7 +490,7 @@ pub fn double_quoted_string(place: Place, text: &str) -> Diagnostic {
 /// `known` are the alert targets of the environment.
 #[must_use]
 pub fn unknown_alert_target(
-    place: Place,
+    span: DiagnosticSpan,
     name: &str,
     environment: &str,
     known: &[String],
@@ -490,7 +500,7 @@ pub fn unknown_alert_target(
     );
     Diagnostic::new(
         &UNKNOWN_ALERT_TARGET,
-        place,
+        span,
         format!("the environment `{environment}` has no alert target `{name}`"),
     )
     .with_label("neither an alert target, nor a path, nor a URL")
@@ -499,8 +509,8 @@ pub fn unknown_alert_target(
 
 /// `known` are the sinks of the scenario.
 #[must_use]
-pub fn unknown_sink(place: Place, name: &str, known: &[String]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_SINK, place, format!("unknown sink `{name}`"))
+pub fn unknown_sink(span: DiagnosticSpan, name: &str, known: &[String]) -> Diagnostic {
+    let diagnostic = Diagnostic::new(&UNKNOWN_SINK, span, format!("unknown sink `{name}`"))
         .with_label("the scenario has no such sink");
     let help = if known.is_empty() {
         "the scenario has no sinks: add a `@sink(…)`".to_owned()
@@ -512,18 +522,18 @@ pub fn unknown_sink(place: Place, name: &str, known: &[String]) -> Diagnostic {
 
 #[must_use]
 pub fn bad_argument(
-    place: Place,
+    span: DiagnosticSpan,
     message: impl Into<String>,
     help: impl Into<String>,
 ) -> Diagnostic {
-    Diagnostic::new(&BAD_ARGUMENT, place, message).with_help(help)
+    Diagnostic::new(&BAD_ARGUMENT, span, message).with_help(help)
 }
 
 #[must_use]
-pub fn no_source(place: Place, scenario: &str) -> Diagnostic {
+pub fn no_source(span: DiagnosticSpan, scenario: &str) -> Diagnostic {
     Diagnostic::new(
         &NO_SOURCE,
-        place,
+        span,
         format!("the scenario `{scenario}` has no source"),
     )
     .with_label("reads no data")

@@ -1,6 +1,6 @@
 //! Problems of plugins. The compiler finds the first one, and a run the others.
 
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 
 codes! {
     INVALID_PLUGIN = "E2301", "invalid-plugin", Error;
@@ -13,6 +13,6 @@ codes! {
 }
 
 #[must_use]
-pub fn invalid_plugin(place: Place, message: String, help: &str) -> Diagnostic {
-    Diagnostic::new(&INVALID_PLUGIN, place, message).with_help(help)
+pub fn invalid_plugin(span: DiagnosticSpan, message: String, help: &str) -> Diagnostic {
+    Diagnostic::new(&INVALID_PLUGIN, span, message).with_help(help)
 }

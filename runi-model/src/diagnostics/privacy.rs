@@ -1,8 +1,8 @@
 //! Sensitive values that would be written unmasked.
 
 use super::suggest::quoted_list;
-use crate::contract::Release;
-use crate::diagnostic::{Diagnostic, Place};
+use crate::contract::PrivacyRelease;
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 use crate::scalar::Date;
 
 codes! {
@@ -46,17 +46,17 @@ pub enum MaskProblem<'a> {
 
 /// A column that reaches a sink with a sensitivity label, and the path that it took.
 #[derive(Debug)]
-pub struct Leak<'a> {
+pub struct PrivacyLeak<'a> {
     pub column: &'a str,
     /// Such as `@pii(email)`.
     pub label: &'a str,
     /// The sink's contract and the span of the field in it.
-    pub contract: Option<(&'a str, Place)>,
+    pub contract: Option<(&'a str, DiagnosticSpan)>,
     pub mask: MaskProblem<'a>,
     /// A mask that is enough.
     pub fix: &'static str,
     /// The steps from the original field to the sink, each with a short description.
-    pub path: Vec<(Place, String)>,
+    pub path: Vec<(DiagnosticSpan, String)>,
     /// The path in one line, such as `TradeRaw.email → trades → Mask`.
     pub summary: String,
     /// Why the sink may not write the value, for the label.
@@ -65,10 +65,10 @@ pub struct Leak<'a> {
     pub is_result: bool,
 }
 
-/// `place` is the sink.
+/// `span` is the sink.
 #[must_use]
-pub fn sensitive_leak(place: Place, leak: Leak<'_>) -> Diagnostic {
-    let Leak { column, label, .. } = leak;
+pub fn sensitive_leak(span: DiagnosticSpan, leak: PrivacyLeak<'_>) -> Diagnostic {
+    let PrivacyLeak { column, label, .. } = leak;
     let (message, reason) = match leak.mask {
         MaskProblem::Missing => (
             format!("`{column}` contains `{label}` data and would be written unmasked"),
@@ -95,11 +95,11 @@ pub fn sensitive_leak(place: Place, leak: Leak<'_>) -> Diagnostic {
     };
 
     let is_result = leak.is_result;
-    let mut diagnostic = Diagnostic::new(&SENSITIVE_LEAK, place, message)
+    let mut diagnostic = Diagnostic::new(&SENSITIVE_LEAK, span, message)
         .with_label(reason)
         .with_note(format!("data flow: {}", leak.summary));
-    for (place, what) in leak.path {
-        diagnostic = diagnostic.with_secondary(place, what);
+    for (span, what) in leak.path {
+        diagnostic = diagnostic.with_secondary(span, what);
     }
     if is_result {
         diagnostic = diagnostic.with_note("if this result identifies nobody, allow it with `@release(…)` below the step that computes it");
@@ -138,8 +138,13 @@ fn hidden_by(mask: &str) -> &'static str {
 /// `column` of a sink shows where `field` has a value. `writer` is the sink of another scenario that writes the field so that a sensitive value
 /// decides this.
 #[must_use]
-pub fn presence_leak(place: Place, column: &str, field: &str, writer: Place) -> Diagnostic {
-    Diagnostic::new(&SENSITIVE_LEAK, place, format!("`{column}` shows where `{field}` has a value, which depends on sensitive data"))
+pub fn presence_leak(
+    span: DiagnosticSpan,
+    column: &str,
+    field: &str,
+    writer: DiagnosticSpan,
+) -> Diagnostic {
+    Diagnostic::new(&SENSITIVE_LEAK, span, format!("`{column}` shows where `{field}` has a value, which depends on sensitive data"))
         .with_label("the sink's contract does not give the column the same labels")
         .with_secondary(writer, "a sensitive value decides here which cells are null")
         .with_help(format!("write `{column}` to a field with the labels of `{field}`, or drop the column before the sink"))
@@ -147,10 +152,15 @@ pub fn presence_leak(place: Place, column: &str, field: &str, writer: Place) -> 
 
 /// `mask` does not hide the values in `column`, because the scenario with the sink `writer` has computed them.
 #[must_use]
-pub fn computed_elsewhere(place: Place, column: &str, mask: &str, writer: Place) -> Diagnostic {
+pub fn computed_elsewhere(
+    span: DiagnosticSpan,
+    column: &str,
+    mask: &str,
+    writer: DiagnosticSpan,
+) -> Diagnostic {
     Diagnostic::new(
         &SENSITIVE_LEAK,
-        place,
+        span,
         format!("`@mask({mask})` does not hide the sensitive data in `{column}`, which another scenario has computed"),
     )
     .with_label(hidden_by(mask))
@@ -161,13 +171,13 @@ pub fn computed_elsewhere(place: Place, column: &str, mask: &str, writer: Place)
 /// `what` names the condition, such as ``a sink's `when` ``. `fields` decide the rows of `outputs`, which do not contain them.
 #[must_use]
 pub fn rows_chosen_by_sensitive(
-    place: Place,
+    span: DiagnosticSpan,
     what: &str,
     fields: &[String],
     outputs: &[String],
 ) -> Diagnostic {
     let (fields, outputs) = (quoted_list(fields), quoted_list(outputs));
-    Diagnostic::new(&ROWS_CHOSEN_BY_SENSITIVE, place, format!("{what} selects rows by sensitive data: {fields}"))
+    Diagnostic::new(&ROWS_CHOSEN_BY_SENSITIVE, span, format!("{what} selects rows by sensitive data: {fields}"))
         .with_label("may reveal sensitive values")
         .with_note(format!("readers of {outputs} may work out {fields} from which rows there are, how many, and in which order"))
         .with_help(format!(
@@ -191,7 +201,7 @@ pub fn without_inference(diagnostic: Diagnostic) -> Diagnostic {
 /// `kept` are the columns of the step with unchanged values of `field`, and `known` the sensitive fields that its output shows.
 #[must_use]
 pub fn release_without_effect(
-    place: Place,
+    span: DiagnosticSpan,
     step: &str,
     field: &str,
     kept: &[String],
@@ -199,7 +209,7 @@ pub fn release_without_effect(
 ) -> Diagnostic {
     let found = Diagnostic::new(
         &RELEASE_WITHOUT_EFFECT,
-        place,
+        span,
         format!("the release of `{field}` has no effect"),
     );
     if !kept.is_empty() {
@@ -220,10 +230,10 @@ pub fn release_without_effect(
 
 /// `fields` are several fields that are called `field`.
 #[must_use]
-pub fn ambiguous_release(place: Place, field: &str, fields: &[String]) -> Diagnostic {
+pub fn ambiguous_release(span: DiagnosticSpan, field: &str, fields: &[String]) -> Diagnostic {
     Diagnostic::new(
         &RELEASE_WITHOUT_EFFECT,
-        place,
+        span,
         format!("the release of `{field}` does not say which field it means"),
     )
     .with_label(format!(
@@ -235,20 +245,30 @@ pub fn ambiguous_release(place: Place, field: &str, fields: &[String]) -> Diagno
 
 /// `until` was the last day.
 #[must_use]
-pub fn release_ended(place: Place, view: &str, release: &Release, until: Date) -> Diagnostic {
-    let Release { field, by, .. } = release;
-    Diagnostic::new(&RELEASE_ENDED, place, format!("the release of `{field}` at `{view}` ended on {until}"))
+pub fn release_ended(
+    span: DiagnosticSpan,
+    view: &str,
+    release: &PrivacyRelease,
+    until: Date,
+) -> Diagnostic {
+    let PrivacyRelease { field, by, .. } = release;
+    Diagnostic::new(&RELEASE_ENDED, span, format!("the release of `{field}` at `{view}` ended on {until}"))
         .with_label(format!("`{by}` is responsible for it"))
         .with_help(format!("ask `{by}` whether it still applies, and change `until=`; or remove `{field}` from the output"))
 }
 
 /// `until` is the last day.
 #[must_use]
-pub fn release_ends_soon(place: Place, view: &str, release: &Release, until: Date) -> Diagnostic {
-    let Release { field, by, .. } = release;
+pub fn release_ends_soon(
+    span: DiagnosticSpan,
+    view: &str,
+    release: &PrivacyRelease,
+    until: Date,
+) -> Diagnostic {
+    let PrivacyRelease { field, by, .. } = release;
     Diagnostic::new(
         &RELEASE_ENDS_SOON,
-        place,
+        span,
         format!("the release of `{field}` at `{view}` ends on {until}"),
     )
     .with_label("`runi check` and `runi run` fail after that day")
@@ -259,18 +279,23 @@ pub fn release_ends_soon(place: Place, view: &str, release: &Release, until: Dat
 
 /// `why` is a main clause.
 #[must_use]
-pub fn bad_min_group(place: Place, why: &str) -> Diagnostic {
-    Diagnostic::new(&BAD_MIN_GROUP, place, format!("the members of the groups cannot be counted: {why}"))
+pub fn bad_min_group(span: DiagnosticSpan, why: &str) -> Diagnostic {
+    Diagnostic::new(&BAD_MIN_GROUP, span, format!("the members of the groups cannot be counted: {why}"))
         .with_label("needs a `select` with groups")
         .with_help("put it below the step with the `group by`, and name a column that this `select` reads, such as `of=id`")
 }
 
 /// `field` of a source has the mask `mask` already, because `writer` has written it.
 #[must_use]
-pub fn masked_again(place: Place, field: &str, mask: &str, writer: Place) -> Diagnostic {
+pub fn masked_again(
+    span: DiagnosticSpan,
+    field: &str,
+    mask: &str,
+    writer: DiagnosticSpan,
+) -> Diagnostic {
     Diagnostic::new(
         &MASKED_AGAIN,
-        place,
+        span,
         format!("`{field}` is already masked with `{mask}`, and would be masked again"),
     )
     .with_label("its values will differ from those that are read here, so they cannot be joined")
@@ -282,7 +307,7 @@ pub fn masked_again(place: Place, field: &str, mask: &str, writer: Place) -> Dia
 
 /// `fields` of the earlier output `view` are masked in a way that would change them again.
 #[must_use]
-pub fn previous_is_masked(place: Place, view: &str, fields: &[&str]) -> Diagnostic {
+pub fn previous_is_masked(span: DiagnosticSpan, view: &str, fields: &[&str]) -> Diagnostic {
     let names: Vec<String> = fields
         .iter()
         .map(|field| format!("{view}.{field}"))
@@ -291,15 +316,15 @@ pub fn previous_is_masked(place: Place, view: &str, fields: &[&str]) -> Diagnost
         quoted_list(&names),
         if fields.len() == 1 { "is" } else { "are" },
     );
-    Diagnostic::new(&PREVIOUS_IS_MASKED, place, format!("{names} {are} already masked, but used like the values of other sources"))
+    Diagnostic::new(&PREVIOUS_IS_MASKED, span, format!("{names} {are} already masked, but used like the values of other sources"))
         .with_label("each run would mask these values again, and they equal no other value")
         .with_help(format!("do not use {names}; to keep earlier rows, write to a table with `mode=append` or `mode=merge`"))
 }
 
 /// The golden records real data of `sink`, whose `columns` depend on sensitive fields.
 #[must_use]
-pub fn golden_leak(place: Place, sink: &str, columns: &[String]) -> Diagnostic {
-    Diagnostic::new(&GOLDEN_LEAK, place, format!("the golden of `{sink}` would contain sensitive data: {}", quoted_list(columns)))
+pub fn golden_leak(span: DiagnosticSpan, sink: &str, columns: &[String]) -> Diagnostic {
+    Diagnostic::new(&GOLDEN_LEAK, span, format!("the golden of `{sink}` would contain sensitive data: {}", quoted_list(columns)))
         .with_label("records real rows in the repository, where others can read them")
         .with_help("add `input=\"golden/….csv\"` with a file of made-up rows, or hide the column with `@mask(null)`")
 }
@@ -307,17 +332,17 @@ pub fn golden_leak(place: Place, sink: &str, columns: &[String]) -> Diagnostic {
 /// `wanted` is the mask that the policy of `herd` requires for `category`; `declared` is the span of the field.
 #[must_use]
 pub fn weaker_than_policy(
-    place: Place,
+    span: DiagnosticSpan,
     field: &str,
     mask: &str,
     herd: &str,
     category: &str,
     wanted: &str,
-    declared: Place,
+    declared: DiagnosticSpan,
 ) -> Diagnostic {
     Diagnostic::new(
         &WEAKER_THAN_POLICY,
-        place,
+        span,
         format!("`{field}` has `@mask({mask})`, but the herd `{herd}` requires `{wanted}` for `@pii({category})`"),
     )
     .with_label("violates the masking policy of the herd")
@@ -326,17 +351,17 @@ pub fn weaker_than_policy(
 }
 
 /// `field` has `label`, and is read as `other` without it. `written` is true when a sink writes `field`, false when another source reads
-/// it; `places` are that sink or source, and the field `other`.
+/// it; `spans` are that sink or source, and the field `other`.
 #[must_use]
 pub fn label_lost(
-    place: Place,
+    span: DiagnosticSpan,
     field: &str,
     other: &str,
     label: &str,
     written: bool,
-    places: [Place; 2],
+    spans: [DiagnosticSpan; 2],
 ) -> Diagnostic {
-    let [from, read] = places;
+    let [from, read] = spans;
     let (with, instead) = match written {
         true => (
             "written with the label",
@@ -350,7 +375,7 @@ pub fn label_lost(
 
     Diagnostic::new(
         &LABEL_LOST,
-        place,
+        span,
         format!("`{field}` has the label `{label}`, but is read as `{other}` without it"),
     )
     .with_label("the label is lost here")
@@ -363,10 +388,10 @@ pub fn label_lost(
 
 /// `similar` is a role of a herd with a similar name.
 #[must_use]
-pub fn unknown_role(place: Place, field: &str, role: &str, similar: &str) -> Diagnostic {
+pub fn unknown_role(span: DiagnosticSpan, field: &str, role: &str, similar: &str) -> Diagnostic {
     Diagnostic::new(
         &UNKNOWN_TO_HERDS,
-        place,
+        span,
         format!("unknown role `{role}` in `@access` of `{field}`"),
     )
     .with_label("no herd has this role")
@@ -376,7 +401,7 @@ pub fn unknown_role(place: Place, field: &str, role: &str, similar: &str) -> Dia
 /// The masking policy of `herd` contains `similar`, but not `category`.
 #[must_use]
 pub fn unmatched_category(
-    place: Place,
+    span: DiagnosticSpan,
     column: &str,
     category: &str,
     herd: &str,
@@ -385,7 +410,7 @@ pub fn unmatched_category(
     let message = format!(
         "the masking policy of the herd `{herd}` covers `{similar}`, but `{column}` is `@pii({category})`"
     );
-    Diagnostic::new(&UNKNOWN_TO_HERDS, place, message)
+    Diagnostic::new(&UNKNOWN_TO_HERDS, span, message)
         .with_label(format!("the policy requires no mask for `{category}`"))
         .with_help(format!("rename `{similar}` to `{category}` in the herd's policy, or write `@pii({similar})` in the contract"))
 }

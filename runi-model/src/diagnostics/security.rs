@@ -1,6 +1,6 @@
 //! What `runi artifact secure` finds.
 
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 use crate::name::{LOCK, MANIFEST};
 use crate::scalar::Date;
 
@@ -45,7 +45,7 @@ pub fn vulnerable(
 
     Diagnostic::new(
         &VULNERABLE,
-        Place::file(MANIFEST),
+        DiagnosticSpan::file(MANIFEST),
         format!("`{name}` {version} has the vulnerability {id}{summary}"),
     )
     .with_help(help)
@@ -55,7 +55,7 @@ pub fn vulnerable(
 #[must_use]
 pub fn stale_advisories(age: i64, limit: u32) -> Diagnostic {
     let message = format!("the newest advisory is {age} days old, and the limit is {limit}");
-    Diagnostic::new(&STALE_ADVISORIES, Place::file(MANIFEST), message)
+    Diagnostic::new(&STALE_ADVISORIES, DiagnosticSpan::file(MANIFEST), message)
         .with_help("download the database again, or use `--max-age DAYS`")
 }
 
@@ -63,7 +63,7 @@ pub fn stale_advisories(age: i64, limit: u32) -> Diagnostic {
 pub fn no_advisories() -> Diagnostic {
     Diagnostic::new(
         &NO_ADVISORIES,
-        Place::file(MANIFEST),
+        DiagnosticSpan::file(MANIFEST),
         "vulnerabilities were not checked, because there is no advisory database",
     )
     .with_help("pass a directory of OSV advisories: `--db DIR`")
@@ -71,8 +71,8 @@ pub fn no_advisories() -> Diagnostic {
 
 /// `what` is the kind of the secret, with an article.
 #[must_use]
-pub fn plain_secret(place: Place, what: &str) -> Diagnostic {
-    Diagnostic::new(&PLAIN_SECRET, place, format!("this looks like {what}"))
+pub fn plain_secret(span: DiagnosticSpan, what: &str) -> Diagnostic {
+    Diagnostic::new(&PLAIN_SECRET, span, format!("this looks like {what}"))
         .with_label("everyone who can read the artifact can read this")
         .with_help(
             "replace the secret where it is used, because it is in the history of the repository; then name its source in `Runi.toml`",
@@ -96,14 +96,19 @@ pub fn licence_not_allowed(licence: &str, components: &[String]) -> Diagnostic {
             "add it to `licenses`, or use something else",
         )
     };
-    Diagnostic::new(&LICENCE_NOT_ALLOWED, Place::file(MANIFEST), message).with_help(help)
+    Diagnostic::new(
+        &LICENCE_NOT_ALLOWED,
+        DiagnosticSpan::file(MANIFEST),
+        message,
+    )
+    .with_help(help)
 }
 
 #[must_use]
-pub fn moving_package(place: Place, name: &str, reference: &str) -> Diagnostic {
+pub fn moving_package(span: DiagnosticSpan, name: &str, reference: &str) -> Diagnostic {
     Diagnostic::new(
         &MOVING_PACKAGE,
-        place,
+        span,
         format!("the package `{name}` follows `{reference}`, so any update can change its code"),
     )
     .with_help("use a `tag` or a `rev`")
@@ -123,17 +128,17 @@ pub fn unsigned_package(name: &str, is_artifact: bool) -> Diagnostic {
     };
     Diagnostic::new(
         &UNSIGNED_PACKAGE,
-        Place::file(LOCK),
+        DiagnosticSpan::file(LOCK),
         format!("no trusted key has signed the package `{name}`"),
     )
     .with_help(help)
 }
 
 #[must_use]
-pub fn key_ends(place: Place, name: &str, until: Date) -> Diagnostic {
+pub fn key_ends(span: DiagnosticSpan, name: &str, until: Date) -> Diagnostic {
     Diagnostic::new(
         &KEY_ENDS,
-        place,
+        span,
         format!("artifacts with signatures of the key `{name}` run until {until}"),
     )
     .with_help(format!(

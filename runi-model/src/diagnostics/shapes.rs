@@ -1,6 +1,6 @@
 //! Spreadsheets, encodings and other shapes of files.
 
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 
 codes! {
     /// The arguments of a source name fields that its contract does not have.
@@ -15,6 +15,6 @@ codes! {
 }
 
 #[must_use]
-pub fn shape_fields(place: Place, message: String, help: String) -> Diagnostic {
-    Diagnostic::new(&SHAPE_FIELDS, place, message).with_help(help)
+pub fn shape_fields(span: DiagnosticSpan, message: String, help: String) -> Diagnostic {
+    Diagnostic::new(&SHAPE_FIELDS, span, message).with_help(help)
 }

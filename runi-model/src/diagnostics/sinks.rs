@@ -1,7 +1,7 @@
 //! Sinks whose rows do not fit their contract, and sinks that conflict with each other.
 
 use super::suggest::{nearest, quoted_list};
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 use crate::sql::{readable_cast, readable_name};
 use crate::types::DataType;
 
@@ -34,15 +34,15 @@ codes! {
 /// `known` are the columns that reach the sink; `declared` is the location of the field.
 #[must_use]
 pub fn sink_missing_column(
-    place: Place,
+    span: DiagnosticSpan,
     contract: &str,
     field: &str,
     known: &[String],
-    declared: Place,
+    declared: DiagnosticSpan,
 ) -> Diagnostic {
     Diagnostic::new(
         &SINK_MISSING_COLUMN,
-        place,
+        span,
         format!("`{contract}` needs `{field}`, but the rows at this sink do not have it"),
     )
     .with_label(format!("no column `{field}`"))
@@ -51,7 +51,7 @@ pub fn sink_missing_column(
 }
 
 #[must_use]
-pub fn dropped_columns(place: Place, contract: &str, columns: &[String]) -> Diagnostic {
+pub fn dropped_columns(span: DiagnosticSpan, contract: &str, columns: &[String]) -> Diagnostic {
     let (are, them) = if columns.len() == 1 {
         ("is", "it")
     } else {
@@ -60,7 +60,7 @@ pub fn dropped_columns(place: Place, contract: &str, columns: &[String]) -> Diag
     let names: Vec<String> = columns.iter().map(|column| readable_name(column)).collect();
     Diagnostic::new(
         &DROPPED_COLUMNS,
-        place,
+        span,
         format!(
             "{} {are} not in `{contract}` and will not be written",
             quoted_list(columns)
@@ -99,16 +99,16 @@ pub(super) fn conversion_help(column: &str, ty: &DataType) -> String {
 /// `wanted` is the type in the contract.
 #[must_use]
 pub fn sink_type(
-    place: Place,
+    span: DiagnosticSpan,
     contract: &str,
     column: &str,
     found: &DataType,
     wanted: &DataType,
-    declared: Place,
+    declared: DiagnosticSpan,
 ) -> Diagnostic {
     Diagnostic::new(
         &SINK_TYPE,
-        place,
+        span,
         format!("`{column}` is `{found}`, but `{contract}` needs `{wanted}`"),
     )
     .with_label(format!("`{column}` is `{found}` here"))
@@ -118,10 +118,10 @@ pub fn sink_type(
 
 /// `unit` is that of the scenario's `@interval`.
 #[must_use]
-pub fn overwritten_interval(place: Place, unit: &str, path: &str) -> Diagnostic {
+pub fn overwritten_interval(span: DiagnosticSpan, unit: &str, path: &str) -> Diagnostic {
     Diagnostic::new(
         &OVERWRITTEN_INTERVAL,
-        place,
+        span,
         format!("each {unit} would replace the rows of the {unit} before in `{path}`"),
     )
     .with_label("the path is the same for every interval")
@@ -132,10 +132,10 @@ pub fn overwritten_interval(place: Place, unit: &str, path: &str) -> Diagnostic 
 
 /// A source reads only what no run has read.
 #[must_use]
-pub fn overwritten_rows(place: Place, path: &str) -> Diagnostic {
+pub fn overwritten_rows(span: DiagnosticSpan, path: &str) -> Diagnostic {
     Diagnostic::new(
         &OVERWRITTEN_INTERVAL,
-        place,
+        span,
         format!("each run would replace the rows of earlier ones in `{path}`"),
     )
     .with_label("a source has `since=`, so a run only has new rows")
@@ -144,15 +144,15 @@ pub fn overwritten_rows(place: Place, path: &str) -> Diagnostic {
 
 /// `by` are the columns by which a sink finds the rows to replace.
 #[must_use]
-pub fn shared_by_intervals(place: Place, unit: &str, by: &[String]) -> Diagnostic {
-    Diagnostic::new(&PARTIAL_ROWS, place, format!("each {unit} would replace the rows of other {unit}s with the same {}", quoted_list(by)))
+pub fn shared_by_intervals(span: DiagnosticSpan, unit: &str, by: &[String]) -> Diagnostic {
+    Diagnostic::new(&PARTIAL_ROWS, span, format!("each {unit} would replace the rows of other {unit}s with the same {}", quoted_list(by)))
         .with_label(format!("no column of `by=` or `partition=` has the {unit}"))
         .with_help("write `mode=append`; or, if each run has all of these rows, write `partial-rows = \"allow\"` under `[lints]`")
 }
 
 /// `aggregate` is a column that is computed over many rows.
 #[must_use]
-pub fn partial_rows(place: Place, source: &str, aggregate: Option<&str>) -> Diagnostic {
+pub fn partial_rows(span: DiagnosticSpan, source: &str, aggregate: Option<&str>) -> Diagnostic {
     let (message, help) = match aggregate {
         Some(column) => (
             format!(
@@ -165,7 +165,7 @@ pub fn partial_rows(place: Place, source: &str, aggregate: Option<&str>) -> Diag
             "write `mode=append` or `mode=merge`; or, if each file has all of these rows, write `partial-rows = \"allow\"` under `[lints]`",
         ),
     };
-    Diagnostic::new(&PARTIAL_ROWS, place, message)
+    Diagnostic::new(&PARTIAL_ROWS, span, message)
         .with_label(format!(
             "`{source}` has `since=`, so a run only has new rows"
         ))
@@ -173,10 +173,10 @@ pub fn partial_rows(place: Place, source: &str, aggregate: Option<&str>) -> Diag
 }
 
 #[must_use]
-pub fn since_date(place: Place, column: &str) -> Diagnostic {
+pub fn since_date(span: DiagnosticSpan, column: &str) -> Diagnostic {
     Diagnostic::new(
         &SINCE_DATE,
-        place,
+        span,
         format!("`{column}` is a date, so later rows of a day that a run has seen are never read"),
     )
     .with_help("name a timestamp; or add `lookback=1d`, and write the rows with `mode=merge`")
@@ -184,10 +184,10 @@ pub fn since_date(place: Place, column: &str) -> Diagnostic {
 
 /// `bound` is `$start` or `$end`.
 #[must_use]
-pub fn local_day(place: Place, column: &str, zone: &str, bound: &str) -> Diagnostic {
+pub fn local_day(span: DiagnosticSpan, column: &str, zone: &str, bound: &str) -> Diagnostic {
     Diagnostic::new(
         &LOCAL_DAY,
-        place,
+        span,
         format!(
             "beside `{column}`, `{bound}` means midnight in `{zone}`, but intervals are in UTC"
         ),
@@ -201,7 +201,7 @@ pub fn local_day(place: Place, column: &str, zone: &str, bound: &str) -> Diagnos
 /// `format` has no type for the column.
 #[must_use]
 pub fn unsupported_by_format(
-    place: Place,
+    span: DiagnosticSpan,
     column: &str,
     found: &DataType,
     format: &str,
@@ -215,7 +215,7 @@ pub fn unsupported_by_format(
     };
     Diagnostic::new(
         &SINK_TYPE,
-        place,
+        span,
         format!("`{column}` is `{found}`, but {format} has no type for it"),
     )
     .with_label(format!("`{column}` is `{found}` here"))
@@ -223,9 +223,14 @@ pub fn unsupported_by_format(
 }
 
 #[must_use]
-pub fn sink_nullable(place: Place, contract: &str, column: &str, declared: Place) -> Diagnostic {
+pub fn sink_nullable(
+    span: DiagnosticSpan,
+    contract: &str,
+    column: &str,
+    declared: DiagnosticSpan,
+) -> Diagnostic {
     let name = readable_name(column);
-    Diagnostic::new(&SINK_NULLABLE, place, format!("`{column}` may be null, but `{contract}` requires it"))
+    Diagnostic::new(&SINK_NULLABLE, span, format!("`{column}` may be null, but `{contract}` requires it"))
         .with_label(format!("`{column}` may be null here"))
         .with_secondary(declared, "required here")
         .with_help(format!(
@@ -234,10 +239,10 @@ pub fn sink_nullable(place: Place, contract: &str, column: &str, declared: Place
 }
 
 #[must_use]
-pub fn switch_without_otherwise(place: Place, step: &str) -> Diagnostic {
+pub fn switch_without_otherwise(span: DiagnosticSpan, step: &str) -> Diagnostic {
     Diagnostic::new(
         &SWITCH_WITHOUT_OTHERWISE,
-        place,
+        span,
         format!("rows of `{step}` that match no `when` would be lost"),
     )
     .with_label("the last sink with a condition")
@@ -245,20 +250,25 @@ pub fn switch_without_otherwise(place: Place, step: &str) -> Diagnostic {
 }
 
 #[must_use]
-pub fn otherwise_without_switch(place: Place, message: impl Into<String>) -> Diagnostic {
-    Diagnostic::new(&OTHERWISE_WITHOUT_SWITCH, place, message)
+pub fn otherwise_without_switch(span: DiagnosticSpan, message: impl Into<String>) -> Diagnostic {
+    Diagnostic::new(&OTHERWISE_WITHOUT_SWITCH, span, message)
         .with_help("use `otherwise` once per step, next to a sink with `when`: it gets the rows that match no `when`")
 }
 
 /// `first` is the other sink, or the source if `reads`.
 #[must_use]
-pub fn same_target(place: Place, target: &str, first: Place, reads: bool) -> Diagnostic {
+pub fn same_target(
+    span: DiagnosticSpan,
+    target: &str,
+    first: DiagnosticSpan,
+    reads: bool,
+) -> Diagnostic {
     let (message, word) = if reads {
         ("is read and written by the same scenario", "read here")
     } else {
         ("is written by two sinks", "also written here")
     };
-    Diagnostic::new(&SAME_TARGET, place, format!("`{target}` {message}"))
+    Diagnostic::new(&SAME_TARGET, span, format!("`{target}` {message}"))
         .with_label("written here")
         .with_secondary(first, word)
         .with_help("use another path for this sink")
@@ -266,11 +276,16 @@ pub fn same_target(place: Place, target: &str, first: Place, reads: bool) -> Dia
 
 /// An alert that would be appended to data. `first` is the source or sink, and `reads` whether it is a source.
 #[must_use]
-pub fn alert_into_data(place: Place, target: &str, first: Place, reads: bool) -> Diagnostic {
+pub fn alert_into_data(
+    span: DiagnosticSpan,
+    target: &str,
+    first: DiagnosticSpan,
+    reads: bool,
+) -> Diagnostic {
     let word = if reads { "read" } else { "written" };
     Diagnostic::new(
         &SAME_TARGET,
-        place,
+        span,
         format!("alerts cannot be appended to `{target}`, which contains data"),
     )
     .with_label("appended here")
@@ -280,11 +295,16 @@ pub fn alert_into_data(place: Place, target: &str, first: Place, reads: bool) ->
 
 /// A golden that `runi test --update` would write over data. See [`alert_into_data`].
 #[must_use]
-pub fn golden_into_data(place: Place, target: &str, first: Place, reads: bool) -> Diagnostic {
+pub fn golden_into_data(
+    span: DiagnosticSpan,
+    target: &str,
+    first: DiagnosticSpan,
+    reads: bool,
+) -> Diagnostic {
     let word = if reads { "read" } else { "written" };
     Diagnostic::new(
         &SAME_TARGET,
-        place,
+        span,
         format!("`{target}` contains data, which `runi test --update` would replace"),
     )
     .with_label("written by tests")
@@ -294,14 +314,14 @@ pub fn golden_into_data(place: Place, target: &str, first: Place, reads: bool) -
 
 #[must_use]
 pub fn null_mask_required(
-    place: Place,
+    span: DiagnosticSpan,
     contract: &str,
     field: &str,
-    declared: Place,
+    declared: DiagnosticSpan,
 ) -> Diagnostic {
     Diagnostic::new(
         &NULL_MASK_REQUIRED,
-        place,
+        span,
         format!("`@mask(null)` makes `{field}` null, but `{contract}` requires it"),
     )
     .with_label("would write nulls")

@@ -1,6 +1,6 @@
 //! Scenarios that cannot be streams, and streams that cannot go on.
 
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 
 codes! {
     /// A step or a key that needs rows of several batches.
@@ -23,31 +23,31 @@ const BATCHES: &str =
 
 #[must_use]
 pub fn unbounded_step(
-    place: Place,
+    span: DiagnosticSpan,
     message: impl Into<String>,
     help: impl Into<String>,
 ) -> Diagnostic {
-    Diagnostic::new(&UNBOUNDED_STEP, place, message)
+    Diagnostic::new(&UNBOUNDED_STEP, span, message)
         .with_note(BATCHES)
         .with_help(help)
 }
 
 #[must_use]
 pub fn sink_of_stream(
-    place: Place,
+    span: DiagnosticSpan,
     message: impl Into<String>,
     help: impl Into<String>,
 ) -> Diagnostic {
-    Diagnostic::new(&SINK_OF_STREAM, place, message)
+    Diagnostic::new(&SINK_OF_STREAM, span, message)
         .with_note(BATCHES)
         .with_help(help)
 }
 
 #[must_use]
 pub fn not_in_stream(
-    place: Place,
+    span: DiagnosticSpan,
     message: impl Into<String>,
     help: impl Into<String>,
 ) -> Diagnostic {
-    Diagnostic::new(&NOT_IN_STREAM, place, message).with_help(help)
+    Diagnostic::new(&NOT_IN_STREAM, span, message).with_help(help)
 }

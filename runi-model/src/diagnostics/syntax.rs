@@ -1,7 +1,7 @@
 //! Files that are not valid text or not valid syntax.
 
 use super::suggest::{alternatives, did_you_mean, replacement};
-use crate::diagnostic::{Applicability, Diagnostic, Place, TextRange};
+use crate::diagnostic::{Applicability, Diagnostic, DiagnosticSpan, TextRange};
 
 codes! {
     NOT_UTF8 = "E0001", "not-utf8", Error;
@@ -56,8 +56,8 @@ codes! {
 
 /// `offset` is the first invalid byte.
 #[must_use]
-pub fn not_utf8(place: Place, offset: u32) -> Diagnostic {
-    Diagnostic::new(&NOT_UTF8, place, "the file is not UTF-8")
+pub fn not_utf8(span: DiagnosticSpan, offset: u32) -> Diagnostic {
+    Diagnostic::new(&NOT_UTF8, span, "the file is not UTF-8")
         .with_label("first invalid byte")
         .with_note(format!(
             "the byte at offset {offset} is not part of a UTF-8 character"
@@ -67,10 +67,10 @@ pub fn not_utf8(place: Place, offset: u32) -> Diagnostic {
 
 /// `why` is a clause, such as `it is UTF-16 text`.
 #[must_use]
-pub fn binary_file(place: Place, why: &str) -> Diagnostic {
+pub fn binary_file(span: DiagnosticSpan, why: &str) -> Diagnostic {
     Diagnostic::new(
         &BINARY_FILE,
-        place,
+        span,
         format!("the file is not UTF-8 text: {why}"),
     )
     .with_help("save the file as UTF-8, or move it out of the workspace")
@@ -78,10 +78,10 @@ pub fn binary_file(place: Place, why: &str) -> Diagnostic {
 
 /// `size` is in bytes.
 #[must_use]
-pub fn file_too_large(place: Place, size: usize) -> Diagnostic {
+pub fn file_too_large(span: DiagnosticSpan, size: usize) -> Diagnostic {
     Diagnostic::new(
         &FILE_TOO_LARGE,
-        place,
+        span,
         format!("the file is too large: {size} bytes, the limit is 8 MiB"),
     )
     .with_help("move data files out of `contracts/` and `features/`")
@@ -89,25 +89,25 @@ pub fn file_too_large(place: Place, size: usize) -> Diagnostic {
 
 /// `count` is the number of problems that are not shown.
 #[must_use]
-pub fn too_many_problems(place: Place, count: usize) -> Diagnostic {
+pub fn too_many_problems(span: DiagnosticSpan, count: usize) -> Diagnostic {
     let noun = if count == 1 { "problem" } else { "problems" };
     Diagnostic::new(
         &TOO_MANY_PROBLEMS,
-        place,
+        span,
         format!("{count} more {noun} in this file"),
     )
     .with_help("fix the problems above, then run `runi check` again")
 }
 
 #[must_use]
-pub fn unclosed_quote(place: Place, quote: char) -> Diagnostic {
-    Diagnostic::new(&UNCLOSED_QUOTE, place, "unclosed quote")
+pub fn unclosed_quote(span: DiagnosticSpan, quote: char) -> Diagnostic {
+    Diagnostic::new(&UNCLOSED_QUOTE, span, "unclosed quote")
         .with_label("opened here")
         .with_help(format!("close it with `{quote}` on the same line; inside double quotes, write `\\\"` for a quote"))
 }
 
 #[must_use]
-pub fn unclosed_bracket(place: Place, bracket: char) -> Diagnostic {
+pub fn unclosed_bracket(span: DiagnosticSpan, bracket: char) -> Diagnostic {
     let close = match bracket {
         '[' => ']',
         '{' => '}',
@@ -115,7 +115,7 @@ pub fn unclosed_bracket(place: Place, bracket: char) -> Diagnostic {
     };
     Diagnostic::new(
         &UNCLOSED_BRACKET,
-        place,
+        span,
         format!("`{bracket}` is never closed"),
     )
     .with_label("opened here")
@@ -123,44 +123,44 @@ pub fn unclosed_bracket(place: Place, bracket: char) -> Diagnostic {
 }
 
 #[must_use]
-pub fn unclosed_docstring(place: Place) -> Diagnostic {
-    Diagnostic::new(&UNCLOSED_BLOCK, place, "the docstring is never closed")
+pub fn unclosed_docstring(span: DiagnosticSpan) -> Diagnostic {
+    Diagnostic::new(&UNCLOSED_BLOCK, span, "the docstring is never closed")
         .with_label("opened here")
         .with_help("close it with `\"\"\"`")
 }
 
 #[must_use]
-pub fn unclosed_comment(place: Place) -> Diagnostic {
-    Diagnostic::new(&UNCLOSED_BLOCK, place, "the SQL comment is never closed")
+pub fn unclosed_comment(span: DiagnosticSpan) -> Diagnostic {
+    Diagnostic::new(&UNCLOSED_BLOCK, span, "the SQL comment is never closed")
         .with_label("opened here")
         .with_help("close it with `*/`")
 }
 
 /// `what` is the message, such as `text after the title`.
 #[must_use]
-pub fn unexpected_text(place: Place, what: &str, help: &str) -> Diagnostic {
-    Diagnostic::new(&UNEXPECTED_TEXT, place, what)
+pub fn unexpected_text(span: DiagnosticSpan, what: &str, help: &str) -> Diagnostic {
+    Diagnostic::new(&UNEXPECTED_TEXT, span, what)
         .with_label("unexpected")
         .with_help(help)
 }
 
 /// `name: type` in a contract.
 #[must_use]
-pub fn colon_after_name(place: Place) -> Diagnostic {
-    unexpected_separator(place, "colon")
+pub fn colon_after_name(span: DiagnosticSpan) -> Diagnostic {
+    unexpected_separator(span, "colon")
 }
 
 /// `name; type` or `name = type` in a contract.
 #[must_use]
-pub fn sign_before_type(place: Place) -> Diagnostic {
-    unexpected_separator(place, "character")
+pub fn sign_before_type(span: DiagnosticSpan) -> Diagnostic {
+    unexpected_separator(span, "character")
 }
 
-fn unexpected_separator(place: Place, what: &str) -> Diagnostic {
-    let range = place.text_range();
+fn unexpected_separator(span: DiagnosticSpan, what: &str) -> Diagnostic {
+    let range = span.text_range();
     let diagnostic = Diagnostic::new(
         &UNEXPECTED_TEXT,
-        place,
+        span,
         format!("unexpected {what} between a field's name and its type"),
     )
     .with_help("write `name type`");
@@ -174,10 +174,10 @@ fn unexpected_separator(place: Place, what: &str) -> Diagnostic {
 
 /// `@key id`: `tag` is the tag with its `@`.
 #[must_use]
-pub fn arguments_without_brackets(place: Place, tag: &str, arguments: &str) -> Diagnostic {
+pub fn arguments_without_brackets(span: DiagnosticSpan, tag: &str, arguments: &str) -> Diagnostic {
     Diagnostic::new(
         &UNEXPECTED_TEXT,
-        place,
+        span,
         format!("the arguments of `{tag}` must be in parentheses"),
     )
     .with_label("not in parentheses")
@@ -186,11 +186,11 @@ pub fn arguments_without_brackets(place: Place, tag: &str, arguments: &str) -> D
 
 /// A tag in the middle of an expression; `tag` includes its `@`.
 #[must_use]
-pub fn not_in_sql(place: Place, tag: &str) -> Diagnostic {
+pub fn not_in_sql(span: DiagnosticSpan, tag: &str) -> Diagnostic {
     let name = tag.trim_start_matches('@');
     Diagnostic::new(
         &UNEXPECTED_TEXT,
-        place,
+        span,
         format!("`{tag}` is not valid in an SQL expression"),
     )
     .with_label("not valid in SQL")
@@ -201,17 +201,17 @@ pub fn not_in_sql(place: Place, tag: &str) -> Diagnostic {
 
 /// `what` is the missing part, such as `the column's name`.
 #[must_use]
-pub fn expected(place: Place, what: &str, help: &str) -> Diagnostic {
-    Diagnostic::new(&EXPECTED, place, format!("{what} is missing"))
+pub fn expected(span: DiagnosticSpan, what: &str, help: &str) -> Diagnostic {
+    Diagnostic::new(&EXPECTED, span, format!("{what} is missing"))
         .with_label("expected here")
         .with_help(help)
 }
 
 #[must_use]
-pub fn contract_name_missing(place: Place) -> Diagnostic {
+pub fn contract_name_missing(span: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
         &CONTRACT_NAME_MISSING,
-        place,
+        span,
         "the contract's name is missing",
     )
     .with_label("expected here")
@@ -219,17 +219,17 @@ pub fn contract_name_missing(place: Place) -> Diagnostic {
 }
 
 #[must_use]
-pub fn field_name_missing(place: Place) -> Diagnostic {
-    Diagnostic::new(&FIELD_NAME_MISSING, place, "the field's name is missing")
+pub fn field_name_missing(span: DiagnosticSpan) -> Diagnostic {
+    Diagnostic::new(&FIELD_NAME_MISSING, span, "the field's name is missing")
         .with_label("expected here")
         .with_help("write `name type`, such as `id string`")
 }
 
 #[must_use]
-pub fn nested_too_deeply(place: Place) -> Diagnostic {
+pub fn nested_too_deeply(span: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
         &NESTED_TOO_DEEPLY,
-        place,
+        span,
         "the type nests deeper than 128 levels",
     )
     .with_help("split it into several contracts that reference each other")
@@ -237,7 +237,7 @@ pub fn nested_too_deeply(place: Place) -> Diagnostic {
 
 /// `keyword` includes its colon.
 #[must_use]
-pub fn wrong_file(place: Place, keyword: &str) -> Diagnostic {
+pub fn wrong_file(span: DiagnosticSpan, keyword: &str) -> Diagnostic {
     let home = if keyword.eq_ignore_ascii_case("Contract:") {
         ".contract"
     } else {
@@ -245,7 +245,7 @@ pub fn wrong_file(place: Place, keyword: &str) -> Diagnostic {
     };
     Diagnostic::new(
         &WRONG_FILE,
-        place,
+        span,
         format!("`{keyword}` belongs in a `{home}` file"),
     )
     .with_help(format!("move this item to a `{home}` file"))
@@ -253,13 +253,8 @@ pub fn wrong_file(place: Place, keyword: &str) -> Diagnostic {
 
 /// `tag` includes its `@`.
 #[must_use]
-pub fn misplaced_tag(place: Place, tag: &str, help: &str) -> Diagnostic {
-    Diagnostic::new(
-        &MISPLACED_TAG,
-        place,
-        format!("`{tag}` is not allowed here"),
-    )
-    .with_help(help)
+pub fn misplaced_tag(span: DiagnosticSpan, tag: &str, help: &str) -> Diagnostic {
+    Diagnostic::new(&MISPLACED_TAG, span, format!("`{tag}` is not allowed here")).with_help(help)
 }
 
 /// Names of tags in other tools, and what to write instead.
@@ -301,8 +296,13 @@ const FOREIGN_TAGS: &[(&str, &str)] = &[
 
 /// The position is the tag's name with its `@`; `similar` is a known tag with a similar name.
 #[must_use]
-pub fn unknown_tag(place: Place, name: &str, similar: Option<&str>, known: &[&str]) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_TAG, place, format!("unknown tag `@{name}`"));
+pub fn unknown_tag(
+    span: DiagnosticSpan,
+    name: &str,
+    similar: Option<&str>,
+    known: &[&str],
+) -> Diagnostic {
+    let diagnostic = Diagnostic::new(&UNKNOWN_TAG, span, format!("unknown tag `@{name}`"));
     if let Some((_, help)) = FOREIGN_TAGS
         .iter()
         .find(|(other, _)| *other == name.to_lowercase())
@@ -322,7 +322,7 @@ pub fn unknown_tag(place: Place, name: &str, similar: Option<&str>, known: &[&st
 /// The position is the argument's name; `similar` is a known argument with a similar name.
 #[must_use]
 pub fn unknown_argument(
-    place: Place,
+    span: DiagnosticSpan,
     tag: &str,
     name: &str,
     similar: Option<&str>,
@@ -330,7 +330,7 @@ pub fn unknown_argument(
 ) -> Diagnostic {
     let diagnostic = Diagnostic::new(
         &UNKNOWN_ARGUMENT,
-        place,
+        span,
         format!("`@{tag}` has no argument `{name}`"),
     );
     match similar {
@@ -346,7 +346,7 @@ pub fn unknown_argument(
 /// `what` is the kind of value, such as `policy`; `known` are all valid values, `similar` is the most similar one.
 #[must_use]
 pub fn unknown_value(
-    place: Place,
+    span: DiagnosticSpan,
     what: &str,
     value: &str,
     similar: Option<&str>,
@@ -354,7 +354,7 @@ pub fn unknown_value(
 ) -> Diagnostic {
     let diagnostic = Diagnostic::new(
         &UNKNOWN_VALUE,
-        place,
+        span,
         format!("`{value}` is not a valid {what}"),
     );
     match similar {
@@ -365,17 +365,17 @@ pub fn unknown_value(
 
 /// `tag` has no `@`; `what` is the missing argument, and `example` a complete tag.
 #[must_use]
-pub fn missing_argument(place: Place, tag: &str, what: &str, example: &str) -> Diagnostic {
-    Diagnostic::new(&MISSING_ARGUMENT, place, format!("`@{tag}` needs {what}"))
+pub fn missing_argument(span: DiagnosticSpan, tag: &str, what: &str, example: &str) -> Diagnostic {
+    Diagnostic::new(&MISSING_ARGUMENT, span, format!("`@{tag}` needs {what}"))
         .with_help(format!("write `{example}`"))
 }
 
 /// `what` is the kind of value, such as `version`; `wanted` describes its form.
 #[must_use]
-pub fn invalid_value(place: Place, what: &str, value: &str, wanted: &str) -> Diagnostic {
+pub fn invalid_value(span: DiagnosticSpan, what: &str, value: &str, wanted: &str) -> Diagnostic {
     Diagnostic::new(
         &INVALID_VALUE,
-        place,
+        span,
         format!("`{value}` is not a valid {what}"),
     )
     .with_help(wanted)
@@ -383,8 +383,8 @@ pub fn invalid_value(place: Place, what: &str, value: &str, wanted: &str) -> Dia
 
 /// `what` names the repeated part, such as ``the column `id` ``.
 #[must_use]
-pub fn duplicate(place: Place, what: &str, first: Place) -> Diagnostic {
-    Diagnostic::new(&DUPLICATE, place, format!("{what} is given twice"))
+pub fn duplicate(span: DiagnosticSpan, what: &str, first: DiagnosticSpan) -> Diagnostic {
+    Diagnostic::new(&DUPLICATE, span, format!("{what} is given twice"))
         .with_label("again here")
         .with_secondary(first, "first here")
         .with_help("remove one of them")
@@ -393,11 +393,11 @@ pub fn duplicate(place: Place, what: &str, first: Place) -> Diagnostic {
 /// The position is the type's name; `fix` is the suggested type, the range that it replaces, and whether it has exactly the same values.
 #[must_use]
 pub fn unknown_type(
-    place: Place,
+    span: DiagnosticSpan,
     name: &str,
     fix: Option<(TextRange, String, bool)>,
 ) -> Diagnostic {
-    let diagnostic = Diagnostic::new(&UNKNOWN_TYPE, place, format!("unknown type `{name}`"));
+    let diagnostic = Diagnostic::new(&UNKNOWN_TYPE, span, format!("unknown type `{name}`"));
     match fix {
         Some((range, text, is_synonym)) => {
             let applicability = if is_synonym { Applicability::Safe } else { replacement(name, &text) };
@@ -408,20 +408,20 @@ pub fn unknown_type(
 }
 
 #[must_use]
-pub fn invalid_type(place: Place, message: impl Into<String>, help: &str) -> Diagnostic {
-    Diagnostic::new(&INVALID_TYPE, place, message).with_help(help)
+pub fn invalid_type(span: DiagnosticSpan, message: impl Into<String>, help: &str) -> Diagnostic {
+    Diagnostic::new(&INVALID_TYPE, span, message).with_help(help)
 }
 
 #[must_use]
-pub fn unreadable_action(place: Place, message: &str, help: &str) -> Diagnostic {
-    Diagnostic::new(&UNREADABLE_ACTION, place, message).with_help(help)
+pub fn unreadable_action(span: DiagnosticSpan, message: &str, help: &str) -> Diagnostic {
+    Diagnostic::new(&UNREADABLE_ACTION, span, message).with_help(help)
 }
 
 /// The text begins with a word that is similar to `verb`.
 #[must_use]
-pub fn misspelled_action(place: Place, verb: &str) -> Diagnostic {
+pub fn misspelled_action(span: DiagnosticSpan, verb: &str) -> Diagnostic {
     unreadable_action(
-        place,
+        span,
         "this is not an action",
         &format!("did you mean `{verb}`?"),
     )
@@ -429,20 +429,20 @@ pub fn misspelled_action(place: Place, verb: &str) -> Diagnostic {
 
 /// `found` is the action that begins here.
 #[must_use]
-pub fn mixed_actions(place: Place, found: &str) -> Diagnostic {
+pub fn mixed_actions(span: DiagnosticSpan, found: &str) -> Diagnostic {
     Diagnostic::new(
         &MIXED_ACTIONS,
-        place,
+        span,
         format!("`{found}` cannot be combined with another kind of action in one `@do`"),
     )
     .with_help("move it to its own `@do`: several `@do` run in order")
 }
 
 #[must_use]
-pub fn assigned_twice(place: Place, column: &str, first: Place) -> Diagnostic {
+pub fn assigned_twice(span: DiagnosticSpan, column: &str, first: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
         &ASSIGNED_TWICE,
-        place,
+        span,
         format!("`{column}` is assigned twice in one `@do`"),
     )
     .with_label("again here")
@@ -452,10 +452,10 @@ pub fn assigned_twice(place: Place, column: &str, first: Place) -> Diagnostic {
 
 /// `what` is the action, such as `rename`; `when` is the `@when` of its step.
 #[must_use]
-pub fn guarded_shape_change(place: Place, what: &str, when: Place) -> Diagnostic {
+pub fn guarded_shape_change(span: DiagnosticSpan, what: &str, when: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
         &GUARDED_SHAPE_CHANGE,
-        place,
+        span,
         format!("`{what}` changes the columns of all rows, so its step cannot have a `@when`"),
     )
     .with_secondary(when, "selects only some rows")
@@ -464,10 +464,10 @@ pub fn guarded_shape_change(place: Place, what: &str, when: Place) -> Diagnostic
 
 /// The position is the `@when`.
 #[must_use]
-pub fn guarded_query(place: Place, query: Place) -> Diagnostic {
+pub fn guarded_query(span: DiagnosticSpan, query: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
         &GUARDED_QUERY,
-        place,
+        span,
         "a step with a query cannot have a `@when`",
     )
     .with_secondary(query, "the query")
@@ -475,10 +475,10 @@ pub fn guarded_query(place: Place, query: Place) -> Diagnostic {
 }
 
 #[must_use]
-pub fn query_not_alone(place: Place) -> Diagnostic {
+pub fn query_not_alone(span: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
         &GUARDED_QUERY,
-        place,
+        span,
         "a query must be the only `@do` of its step",
     )
     .with_help("move the other `@do` to its own step")
@@ -486,10 +486,15 @@ pub fn query_not_alone(place: Place) -> Diagnostic {
 
 /// `found` and `wanted` are the numbers of cells of the row and of its header.
 #[must_use]
-pub fn table_width(place: Place, found: usize, wanted: usize, header: Place) -> Diagnostic {
+pub fn table_width(
+    span: DiagnosticSpan,
+    found: usize,
+    wanted: usize,
+    header: DiagnosticSpan,
+) -> Diagnostic {
     Diagnostic::new(
         &TABLE_WIDTH,
-        place,
+        span,
         format!("wrong number of cells: the row has {found}, the header has {wanted}"),
     )
     .with_secondary(header, "the header")
@@ -498,51 +503,56 @@ pub fn table_width(place: Place, found: usize, wanted: usize, header: Place) -> 
 
 /// `what` is the message.
 #[must_use]
-pub fn incomplete_example(place: Place, what: &str, help: &str) -> Diagnostic {
-    Diagnostic::new(&INCOMPLETE_EXAMPLE, place, what).with_help(help)
+pub fn incomplete_example(span: DiagnosticSpan, what: &str, help: &str) -> Diagnostic {
+    Diagnostic::new(&INCOMPLETE_EXAMPLE, span, what).with_help(help)
 }
 
 #[must_use]
-pub fn missing_body(place: Place) -> Diagnostic {
-    Diagnostic::new(&MISSING_BODY, place, "an expression is missing")
+pub fn missing_body(span: DiagnosticSpan) -> Diagnostic {
+    Diagnostic::new(&MISSING_BODY, span, "an expression is missing")
         .with_label("expected here")
         .with_help("write it after the tag: a condition such as `price > 0`, or for a `@do` an action such as `price = price * 2`")
 }
 
 /// The position is the word with its colon; `keyword` is the correct one, without a colon.
 #[must_use]
-pub fn misspelled_keyword(place: Place, keyword: &str) -> Diagnostic {
-    misspelled(place, "misspelled keyword", &format!("{keyword}:"))
+pub fn misspelled_keyword(span: DiagnosticSpan, keyword: &str) -> Diagnostic {
+    misspelled(span, "misspelled keyword", &format!("{keyword}:"))
 }
 
 #[must_use]
-pub fn keyword_without_colon(place: Place, keyword: &str) -> Diagnostic {
+pub fn keyword_without_colon(span: DiagnosticSpan, keyword: &str) -> Diagnostic {
     misspelled(
-        place,
+        span,
         "missing colon after a keyword",
         &format!("{keyword}:"),
     )
 }
 
 #[must_use]
-pub fn misspelled_become(place: Place) -> Diagnostic {
+pub fn misspelled_become(span: DiagnosticSpan) -> Diagnostic {
     misspelled(
-        place,
+        span,
         "misspelled `become` between the input rows and the output rows",
         "become",
     )
 }
 
-fn misspelled(place: Place, message: &str, right: &str) -> Diagnostic {
-    Diagnostic::new(&MISSPELLED_KEYWORD, place, message)
+fn misspelled(span: DiagnosticSpan, message: &str, right: &str) -> Diagnostic {
+    Diagnostic::new(&MISSPELLED_KEYWORD, span, message)
         .with_help(format!("write `{right}`"))
         .with_replacement(Applicability::Safe, right)
 }
 
 /// `what` names the old syntax; the fix replaces `range` with `new`.
 #[must_use]
-pub fn legacy_spelling(place: Place, what: &str, range: TextRange, new: &str) -> Diagnostic {
-    Diagnostic::new(&LEGACY_SPELLING, place, format!("{what} is deprecated"))
+pub fn legacy_spelling(
+    span: DiagnosticSpan,
+    what: &str,
+    range: TextRange,
+    new: &str,
+) -> Diagnostic {
+    Diagnostic::new(&LEGACY_SPELLING, span, format!("{what} is deprecated"))
         .with_help(format!("write `{new}`, or run `runi fix`"))
         .with_fix(Applicability::Safe, format!("write `{new}`"), range, new)
 }
@@ -550,18 +560,18 @@ pub fn legacy_spelling(place: Place, what: &str, range: TextRange, new: &str) ->
 const CHECK_HELP: &str = "write a check in backticks after a colon, at the end of the line: ``Then no order is free: `amount > 0` ``";
 
 #[must_use]
-pub fn lone_backtick(place: Place) -> Diagnostic {
-    Diagnostic::new(&NOT_A_CHECK, place, "unclosed backtick in a `Then` line")
+pub fn lone_backtick(span: DiagnosticSpan) -> Diagnostic {
+    Diagnostic::new(&NOT_A_CHECK, span, "unclosed backtick in a `Then` line")
         .with_label("opened here")
         .with_help(CHECK_HELP)
 }
 
 /// A condition in the prose of a `Then` line.
 #[must_use]
-pub fn unchecked_condition(place: Place, condition: &str) -> Diagnostic {
+pub fn unchecked_condition(span: DiagnosticSpan, condition: &str) -> Diagnostic {
     Diagnostic::new(
         &UNCHECKED_CONDITION,
-        place,
+        span,
         format!("`{condition}` looks like a condition, but it is not checked"),
     )
     .with_label("no check")
@@ -572,10 +582,10 @@ pub fn unchecked_condition(place: Place, condition: &str) -> Diagnostic {
 
 /// A code span that is a condition, but is not at the end of its line after a colon.
 #[must_use]
-pub fn not_a_check(place: Place) -> Diagnostic {
+pub fn not_a_check(span: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
         &NOT_A_CHECK,
-        place,
+        span,
         "this condition in a `Then` line is not checked",
     )
     .with_label("neither a check nor a name")

@@ -2,7 +2,7 @@
 
 use super::sinks::conversion_help;
 use super::suggest::{quoted_list, similar_or};
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 use crate::sql::readable_name;
 use crate::types::DataType;
 
@@ -36,17 +36,17 @@ codes! {
 
 /// `message` comes from the engine's parser.
 #[must_use]
-pub fn sql_syntax(place: Place, message: &str, help: Option<&str>) -> Diagnostic {
+pub fn sql_syntax(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Diagnostic {
     let default_help = "write an SQL expression, with text in single quotes and names without quotes or in double quotes";
-    Diagnostic::new(&SQL_SYNTAX, place, message)
+    Diagnostic::new(&SQL_SYNTAX, span, message)
         .with_label("syntax error")
         .with_help(help.unwrap_or(default_help))
 }
 
 /// `columns` may be null.
 #[must_use]
-pub fn null_passes(place: Place, columns: &[String]) -> Diagnostic {
-    Diagnostic::new(&NULL_PASSES, place, format!("rows pass this check when {} is null", quoted_list(columns)))
+pub fn null_passes(span: DiagnosticSpan, columns: &[String]) -> Diagnostic {
+    Diagnostic::new(&NULL_PASSES, span, format!("rows pass this check when {} is null", quoted_list(columns)))
         .with_label("null counts as passed")
         .with_help(format!(
             "begin the condition with `{} is not null and`, or add a `@when` that selects only rows with a value",
@@ -56,19 +56,19 @@ pub fn null_passes(place: Place, columns: &[String]) -> Diagnostic {
 
 /// `message` comes from the engine's planner.
 #[must_use]
-pub fn type_mismatch(place: Place, message: &str, help: Option<&str>) -> Diagnostic {
+pub fn type_mismatch(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Diagnostic {
     let default_help = "convert one side with `cast(… as type)`, or with `try_cast` to get null when the conversion fails";
-    Diagnostic::new(&TYPE_MISMATCH, place, message)
+    Diagnostic::new(&TYPE_MISMATCH, span, message)
         .with_label("incompatible types")
         .with_help(help.unwrap_or(default_help))
 }
 
 /// `what` names the condition, such as ``a `@when` ``.
 #[must_use]
-pub fn not_boolean(place: Place, what: &str, ty: &DataType) -> Diagnostic {
+pub fn not_boolean(span: DiagnosticSpan, what: &str, ty: &DataType) -> Diagnostic {
     Diagnostic::new(
         &NOT_BOOLEAN,
-        place,
+        span,
         format!("{what} must be `boolean`, but this is `{ty}`"),
     )
     .with_label(format!("has type `{ty}`"))
@@ -76,18 +76,18 @@ pub fn not_boolean(place: Place, what: &str, ty: &DataType) -> Diagnostic {
 }
 
 #[must_use]
-pub fn sql_not_allowed(place: Place, message: &str, help: Option<&str>) -> Diagnostic {
+pub fn sql_not_allowed(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Diagnostic {
     let default_help = "move it to a step whose `@do` is a `select`: subqueries, aggregates and window functions are allowed only there";
-    Diagnostic::new(&SQL_NOT_ALLOWED, place, message)
+    Diagnostic::new(&SQL_NOT_ALLOWED, span, message)
         .with_label("not allowed here")
         .with_help(help.unwrap_or(default_help))
 }
 
 /// `message` comes from the engine.
 #[must_use]
-pub fn sql_other(place: Place, message: &str, help: Option<&str>) -> Diagnostic {
+pub fn sql_other(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Diagnostic {
     let diagnostic =
-        Diagnostic::new(&SQL_OTHER, place, message).with_label("rejected by the SQL engine");
+        Diagnostic::new(&SQL_OTHER, span, message).with_label("rejected by the SQL engine");
     match help {
         Some(help) => diagnostic.with_help(help),
         None => diagnostic,
@@ -96,16 +96,16 @@ pub fn sql_other(place: Place, message: &str, help: Option<&str>) -> Diagnostic 
 
 /// `why` is a short phrase for the label.
 #[must_use]
-pub fn bad_value(place: Place, text: &str, ty: &DataType, why: &str) -> Diagnostic {
-    Diagnostic::new(&BAD_VALUE, place, format!("`{text}` is not of type `{ty}`"))
+pub fn bad_value(span: DiagnosticSpan, text: &str, ty: &DataType, why: &str) -> Diagnostic {
+    Diagnostic::new(&BAD_VALUE, span, format!("`{text}` is not of type `{ty}`"))
         .with_label(why.to_owned())
         .with_help(format!("write a `{ty}` value"))
 }
 
 /// A literal that is converted to `ty`, which always fails.
 #[must_use]
-pub fn unreadable_literal(place: Place, text: &str, ty: &DataType) -> Diagnostic {
-    let diagnostic = bad_value(place, text, ty, "this conversion always fails");
+pub fn unreadable_literal(span: DiagnosticSpan, text: &str, ty: &DataType) -> Diagnostic {
+    let diagnostic = bad_value(span, text, ty, "this conversion always fails");
     match ty {
         DataType::Date => diagnostic.with_help("write a date as `'2024-01-31'`"),
         DataType::Time => diagnostic.with_help("write a time as `'23:59:00'`"),
@@ -121,16 +121,16 @@ pub fn unreadable_literal(place: Place, text: &str, ty: &DataType) -> Diagnostic
 /// `guard` is the `@when`.
 #[must_use]
 pub fn guarded_type_change(
-    place: Place,
+    span: DiagnosticSpan,
     column: &str,
     old: &DataType,
     new: &DataType,
-    guard: Place,
+    guard: DiagnosticSpan,
 ) -> Diagnostic {
     let message = format!(
         "`{column}` changes from `{old}` to `{new}`, which affects all rows, so the step cannot have a `@when`"
     );
-    Diagnostic::new(&GUARDED_TYPE_CHANGE, place, message)
+    Diagnostic::new(&GUARDED_TYPE_CHANGE, span, message)
         .with_label("applies to every row")
         .with_secondary(guard, "selects only some rows")
         .with_help(
@@ -139,10 +139,10 @@ pub fn guarded_type_change(
 }
 
 #[must_use]
-pub fn untyped_null(place: Place, column: &str) -> Diagnostic {
+pub fn untyped_null(span: DiagnosticSpan, column: &str) -> Diagnostic {
     Diagnostic::new(
         &UNTYPED_NULL,
-        place,
+        span,
         format!("the type of the new column `{column}` is unknown"),
     )
     .with_label("`null` has no type")
@@ -152,7 +152,7 @@ pub fn untyped_null(place: Place, column: &str) -> Diagnostic {
 /// `given` is the column, and `name` the parameter or step that needs the type `wanted`.
 #[must_use]
 pub fn parameter_type(
-    place: Place,
+    span: DiagnosticSpan,
     given: &str,
     found: &DataType,
     name: &str,
@@ -160,7 +160,7 @@ pub fn parameter_type(
 ) -> Diagnostic {
     Diagnostic::new(
         &PARAMETER_TYPE,
-        place,
+        span,
         format!("`{given}` is `{found}`, but `{name}` needs `{wanted}`"),
     )
     .with_label(format!("has type `{found}`"))
@@ -169,8 +169,12 @@ pub fn parameter_type(
 
 /// `first` is the first argument with this column.
 #[must_use]
-pub fn column_passed_twice(place: Place, column: &str, first: Place) -> Diagnostic {
-    Diagnostic::new(&COLUMN_PASSED_TWICE, place, format!("`{column}` is passed to the step twice"))
+pub fn column_passed_twice(
+    span: DiagnosticSpan,
+    column: &str,
+    first: DiagnosticSpan,
+) -> Diagnostic {
+    Diagnostic::new(&COLUMN_PASSED_TWICE, span, format!("`{column}` is passed to the step twice"))
         .with_label("passed again here")
         .with_secondary(first, "first passed here")
         .with_help(format!(
@@ -180,24 +184,28 @@ pub fn column_passed_twice(place: Place, column: &str, first: Place) -> Diagnost
 }
 
 #[must_use]
-pub fn bad_window(place: Place, message: impl Into<String>, help: impl Into<String>) -> Diagnostic {
-    Diagnostic::new(&BAD_WINDOW, place, message).with_help(help)
+pub fn bad_window(
+    span: DiagnosticSpan,
+    message: impl Into<String>,
+    help: impl Into<String>,
+) -> Diagnostic {
+    Diagnostic::new(&BAD_WINDOW, span, message).with_help(help)
 }
 
 /// `source` is the unbounded source that makes the scenario a stream.
 #[must_use]
-pub fn clock_in_stream(place: Place, source: &str) -> Diagnostic {
-    Diagnostic::new(&CLOCK_IN_STREAM, place, "`now()` cannot be used in a stream")
+pub fn clock_in_stream(span: DiagnosticSpan, source: &str) -> Diagnostic {
+    Diagnostic::new(&CLOCK_IN_STREAM, span, "`now()` cannot be used in a stream")
         .with_label("reads the clock")
         .with_note(format!("`{source}` is unbounded, so the scenario runs as a stream, and a replay would give different results"))
         .with_help("use the column with the event's own time, or the `window_end` of its window")
 }
 
 #[must_use]
-pub fn column_conflict(place: Place, column: &str) -> Diagnostic {
+pub fn column_conflict(span: DiagnosticSpan, column: &str) -> Diagnostic {
     Diagnostic::new(
         &COLUMN_CONFLICT,
-        place,
+        span,
         format!("duplicate column `{column}`"),
     )
     .with_label("this name is already taken")
@@ -207,7 +215,7 @@ pub fn column_conflict(place: Place, column: &str) -> Diagnostic {
 /// `values` are those of the enum; when empty, `column` is compared with a literal `null`.
 #[must_use]
 pub fn impossible_comparison(
-    place: Place,
+    span: DiagnosticSpan,
     column: &str,
     text: &str,
     values: &[String],
@@ -216,7 +224,7 @@ pub fn impossible_comparison(
         let name = readable_name(column);
         return Diagnostic::new(
             &IMPOSSIBLE_COMPARISON,
-            place,
+            span,
             format!("comparing `{column}` with null is never true"),
         )
         .with_label("the result is always null")
@@ -225,7 +233,7 @@ pub fn impossible_comparison(
 
     Diagnostic::new(
         &IMPOSSIBLE_COMPARISON,
-        place,
+        span,
         format!("`{column}` is never `{text}`"),
     )
     .with_label("not a value of the enum")

@@ -1,7 +1,7 @@
 //! Errors in `Runi.toml`, `Runi.lock` and herds, duplicate items, and missing or misplaced files.
 
 use super::suggest::{nearest, replacement};
-use crate::diagnostic::{Diagnostic, Place};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan};
 use crate::text::quoted;
 
 codes! {
@@ -34,7 +34,7 @@ codes! {
 
 /// `reason` comes from the TOML parser.
 #[must_use]
-pub fn invalid_toml(place: Place, reason: &str) -> Diagnostic {
+pub fn invalid_toml(span: DiagnosticSpan, reason: &str) -> Diagnostic {
     let reason = reason
         .lines()
         .next()
@@ -42,7 +42,7 @@ pub fn invalid_toml(place: Place, reason: &str) -> Diagnostic {
         .trim_end_matches('.');
     Diagnostic::new(
         &INVALID_TOML,
-        place,
+        span,
         format!("the file is not valid TOML: {reason}"),
     )
     .with_label("syntax error")
@@ -50,8 +50,8 @@ pub fn invalid_toml(place: Place, reason: &str) -> Diagnostic {
 
 /// `of` is the table, such as `` `[paths]` `` or `a herd`; `known` are all of its keys.
 #[must_use]
-pub fn unknown_key(place: Place, name: &str, of: &str, known: &[&str]) -> Diagnostic {
-    let problem = Diagnostic::new(&UNKNOWN_KEY, place, format!("unknown key `{name}` in {of}"));
+pub fn unknown_key(span: DiagnosticSpan, name: &str, of: &str, known: &[&str]) -> Diagnostic {
+    let problem = Diagnostic::new(&UNKNOWN_KEY, span, format!("unknown key `{name}` in {of}"));
     if let Some(similar) = nearest(name, known.iter().copied()) {
         return problem
             .with_label(format!("did you mean `{similar}`?"))
@@ -67,24 +67,24 @@ pub fn unknown_key(place: Place, name: &str, of: &str, known: &[&str]) -> Diagno
 
 /// `what` is the key, and `wanted` describes its value, such as `a string`.
 #[must_use]
-pub fn wrong_value(place: Place, what: &str, wanted: &str) -> Diagnostic {
-    Diagnostic::new(&WRONG_VALUE, place, format!("invalid value for `{what}`"))
+pub fn wrong_value(span: DiagnosticSpan, what: &str, wanted: &str) -> Diagnostic {
+    Diagnostic::new(&WRONG_VALUE, span, format!("invalid value for `{what}`"))
         .with_label(format!("expected {wanted}"))
         .with_help(format!("write {wanted}"))
 }
 
 /// `of` is the table, such as `a package`.
 #[must_use]
-pub fn missing_key(place: Place, key: &str, of: &str) -> Diagnostic {
-    Diagnostic::new(&MISSING_KEY, place, format!("{of} needs the key `{key}`"))
+pub fn missing_key(span: DiagnosticSpan, key: &str, of: &str) -> Diagnostic {
+    Diagnostic::new(&MISSING_KEY, span, format!("{of} needs the key `{key}`"))
         .with_help(format!("add `{key} = \"…\"`"))
 }
 
 #[must_use]
-pub fn duplicate_contract(place: Place, name: &str, first: Place) -> Diagnostic {
+pub fn duplicate_contract(span: DiagnosticSpan, name: &str, first: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
         &DUPLICATE_CONTRACT,
-        place,
+        span,
         format!("the contract `{name}` is declared twice"),
     )
     .with_label("declared again here")
@@ -93,10 +93,15 @@ pub fn duplicate_contract(place: Place, name: &str, first: Place) -> Diagnostic 
 }
 
 #[must_use]
-pub fn duplicate_scenario(place: Place, name: &str, slug: &str, first: Place) -> Diagnostic {
+pub fn duplicate_scenario(
+    span: DiagnosticSpan,
+    name: &str,
+    slug: &str,
+    first: DiagnosticSpan,
+) -> Diagnostic {
     Diagnostic::new(
         &DUPLICATE_SCENARIO,
-        place,
+        span,
         format!("the scenario `{name}` has the same slug as another scenario"),
     )
     .with_label(format!(
@@ -107,10 +112,10 @@ pub fn duplicate_scenario(place: Place, name: &str, slug: &str, first: Place) ->
 }
 
 #[must_use]
-pub fn duplicate_step(place: Place, name: &str, first: Place) -> Diagnostic {
+pub fn duplicate_step(span: DiagnosticSpan, name: &str, first: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
         &DUPLICATE_STEP,
-        place,
+        span,
         format!("the step `{name}` is declared twice in its domain"),
     )
     .with_label("declared again here")
@@ -120,8 +125,8 @@ pub fn duplicate_step(place: Place, name: &str, first: Place) -> Diagnostic {
 
 /// `similar` is an existing file with a similar path.
 #[must_use]
-pub fn missing_path(place: Place, path: &str, similar: Option<&str>) -> Diagnostic {
-    let problem = Diagnostic::new(&MISSING_PATH, place, format!("there is no file `{path}`"));
+pub fn missing_path(span: DiagnosticSpan, path: &str, similar: Option<&str>) -> Diagnostic {
+    let problem = Diagnostic::new(&MISSING_PATH, span, format!("there is no file `{path}`"));
     match similar {
         Some(similar) => problem.with_label(format!("did you mean `{similar}`?")).with_help(format!("write `{similar}`")),
         None => problem
@@ -132,10 +137,10 @@ pub fn missing_path(place: Place, path: &str, similar: Option<&str>) -> Diagnost
 
 /// A file that is missing, or outside the workspace.
 #[must_use]
-pub fn linked_path(place: Place, path: &str) -> Diagnostic {
+pub fn linked_path(span: DiagnosticSpan, path: &str) -> Diagnostic {
     Diagnostic::new(
         &MISSING_PATH,
-        place,
+        span,
         format!("`{path}` is a symbolic link to no file in the workspace"),
     )
     .with_label("not a file in the workspace")
@@ -144,15 +149,15 @@ pub fn linked_path(place: Place, path: &str) -> Diagnostic {
 
 /// `path` is a glob.
 #[must_use]
-pub fn empty_glob(place: Place, path: &str) -> Diagnostic {
-    Diagnostic::new(&MISSING_PATH, place, format!("no file matches `{path}`"))
+pub fn empty_glob(span: DiagnosticSpan, path: &str) -> Diagnostic {
+    Diagnostic::new(&MISSING_PATH, span, format!("no file matches `{path}`"))
         .with_label("this pattern matches nothing")
         .with_help("add a file, correct the pattern, or set another path under `[env.NAME.sources]` in `Runi.toml`")
 }
 
 #[must_use]
-pub fn missing_secret(place: Place, reference: &str, environment: &str) -> Diagnostic {
-    Diagnostic::new(&MISSING_SECRET, place, format!("the secret `{reference}` is not configured in the environment `{environment}`"))
+pub fn missing_secret(span: DiagnosticSpan, reference: &str, environment: &str) -> Diagnostic {
+    Diagnostic::new(&MISSING_SECRET, span, format!("the secret `{reference}` is not configured in the environment `{environment}`"))
         .with_label("needs this secret")
         .with_help(format!("add `\"{reference}\" = {{ env = \"VARIABLE\" }}` under `[env.{environment}.secrets]` in `Runi.toml`"))
 }
@@ -162,7 +167,7 @@ pub fn missing_secret(place: Place, reference: &str, environment: &str) -> Diagn
 pub fn unreadable_file(path: &str, reason: &str) -> Diagnostic {
     Diagnostic::new(
         &UNREADABLE_FILE,
-        Place::file(path),
+        DiagnosticSpan::file(path),
         format!("the file cannot be read: {reason}"),
     )
     .with_help("check its permissions, or add it to `exclude` under `[paths]` in `Runi.toml`")
@@ -170,10 +175,15 @@ pub fn unreadable_file(path: &str, reason: &str) -> Diagnostic {
 
 /// `what` is `source` or `sink`; `similar` is an existing one with a similar name.
 #[must_use]
-pub fn unused_rebind(place: Place, what: &str, name: &str, similar: Option<&str>) -> Diagnostic {
+pub fn unused_rebind(
+    span: DiagnosticSpan,
+    what: &str,
+    name: &str,
+    similar: Option<&str>,
+) -> Diagnostic {
     let problem = Diagnostic::new(
         &UNUSED_REBIND,
-        place,
+        span,
         format!("there is no {what} named `{name}`"),
     );
     match similar {
@@ -190,7 +200,11 @@ pub fn unused_rebind(place: Place, what: &str, name: &str, similar: Option<&str>
 
 /// `names` are the scenarios of the cycle, in order; `others` are the spans and names of all but the first.
 #[must_use]
-pub fn scenario_cycle(place: Place, names: &[String], others: Vec<(Place, String)>) -> Diagnostic {
+pub fn scenario_cycle(
+    span: DiagnosticSpan,
+    names: &[String],
+    others: Vec<(DiagnosticSpan, String)>,
+) -> Diagnostic {
     let cycle: Vec<String> = names
         .iter()
         .chain(names.first())
@@ -198,22 +212,22 @@ pub fn scenario_cycle(place: Place, names: &[String], others: Vec<(Place, String
         .collect();
     let mut problem = Diagnostic::new(
         &SCENARIO_CYCLE,
-        place,
+        span,
         "these scenarios read each other's output in a cycle",
     )
     .with_label(cycle.join(" → "))
     .with_help("make one of them read data that none of the others writes");
-    for (place, name) in others {
-        problem = problem.with_secondary(place, format!("`{name}` is part of the cycle"));
+    for (span, name) in others {
+        problem = problem.with_secondary(span, format!("`{name}` is part of the cycle"));
     }
     problem
 }
 
 #[must_use]
-pub fn duplicate_herd(place: Place, name: &str, first: Place) -> Diagnostic {
+pub fn duplicate_herd(span: DiagnosticSpan, name: &str, first: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(
         &DUPLICATE_HERD,
-        place,
+        span,
         format!("the herd `{name}` is declared twice"),
     )
     .with_label("declared again here")
@@ -222,10 +236,10 @@ pub fn duplicate_herd(place: Place, name: &str, first: Place) -> Diagnostic {
 }
 
 #[must_use]
-pub fn path_outside(place: Place, path: &str) -> Diagnostic {
+pub fn path_outside(span: DiagnosticSpan, path: &str) -> Diagnostic {
     Diagnostic::new(
         &PATH_OUTSIDE,
-        place,
+        span,
         format!("the path `{path}` is outside of the workspace"),
     )
     .with_label("not in the directory of `Runi.toml` or below it")
@@ -234,10 +248,10 @@ pub fn path_outside(place: Place, path: &str) -> Diagnostic {
 
 /// A sink or an alert that would overwrite a file of the workspace itself, such as a contract.
 #[must_use]
-pub fn path_reserved(place: Place, path: &str) -> Diagnostic {
+pub fn path_reserved(span: DiagnosticSpan, path: &str) -> Diagnostic {
     Diagnostic::new(
         &PATH_OUTSIDE,
-        place,
+        span,
         format!("the path `{path}` is reserved for the workspace itself"),
     )
     .with_label("data cannot be written here")
@@ -246,18 +260,18 @@ pub fn path_reserved(place: Place, path: &str) -> Diagnostic {
 
 /// A source that reads a path of Runi's own state.
 #[must_use]
-pub fn state_is_no_source(place: Place, path: &str) -> Diagnostic {
-    Diagnostic::new(&PATH_OUTSIDE, place, format!("the path `{path}` is reserved for the workspace itself"))
+pub fn state_is_no_source(span: DiagnosticSpan, path: &str) -> Diagnostic {
+    Diagnostic::new(&PATH_OUTSIDE, span, format!("the path `{path}` is reserved for the workspace itself"))
         .with_label("data cannot be read from here")
         .with_help("write the rows with a `@sink`, such as one with `on=invalid` for quarantined rows, and read its file")
 }
 
 /// `reason` is a clause.
 #[must_use]
-pub fn stale_lock(place: Place, package: &str, reason: &str, help: &str) -> Diagnostic {
+pub fn stale_lock(span: DiagnosticSpan, package: &str, reason: &str, help: &str) -> Diagnostic {
     Diagnostic::new(
         &STALE_LOCK,
-        place,
+        span,
         format!("`Runi.lock` does not match the package `{package}`: {reason}"),
     )
     .with_help(help)
@@ -269,7 +283,7 @@ pub fn invalid_lock(reason: &str) -> Diagnostic {
     let reason = reason.lines().next().unwrap_or_default();
     Diagnostic::new(
         &STALE_LOCK,
-        Place::file("Runi.lock"),
+        DiagnosticSpan::file("Runi.lock"),
         format!("`Runi.lock` cannot be read: {reason}"),
     )
     .with_help("delete it, and run `runi update`")
@@ -277,10 +291,10 @@ pub fn invalid_lock(reason: &str) -> Diagnostic {
 
 /// The message never repeats the text, which may be a secret.
 #[must_use]
-pub fn literal_secret(place: Place, key: &str) -> Diagnostic {
+pub fn literal_secret(span: DiagnosticSpan, key: &str) -> Diagnostic {
     Diagnostic::new(
         &LITERAL_SECRET,
-        place,
+        span,
         format!("`{key}` must name the source of a secret, not contain the secret"),
     )
     .with_label("everyone who can read the repository can read this")
@@ -289,8 +303,8 @@ pub fn literal_secret(place: Place, key: &str) -> Diagnostic {
 
 /// The address of a connection contains its password.
 #[must_use]
-pub fn password_in_url(place: Place) -> Diagnostic {
-    Diagnostic::new(&LITERAL_SECRET, place, "`url` must not contain the password")
+pub fn password_in_url(span: DiagnosticSpan) -> Diagnostic {
+    Diagnostic::new(&LITERAL_SECRET, span, "`url` must not contain the password")
         .with_label("everyone who can read the repository can read this")
         .with_help("remove it from the address, and add `password = \"secret://…\"`, whose source `[env.NAME.secrets]` names")
 }
@@ -309,7 +323,7 @@ pub fn misplaced_file(
         .join(" or ");
     let problem = Diagnostic::new(
         &MISPLACED_FILE,
-        Place::file(path),
+        DiagnosticSpan::file(path),
         format!("`{path}` is not read"),
     );
     match correct_extension {
@@ -321,10 +335,10 @@ pub fn misplaced_file(
 }
 
 #[must_use]
-pub fn package_not_fetched(place: Place, name: &str) -> Diagnostic {
+pub fn package_not_fetched(span: DiagnosticSpan, name: &str) -> Diagnostic {
     Diagnostic::new(
         &PACKAGE_NOT_FETCHED,
-        place,
+        span,
         format!("the package `{name}` is not fetched"),
     )
     .with_label("its contracts and steps are not available")

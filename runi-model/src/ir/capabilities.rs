@@ -3,7 +3,7 @@
 //! Code outside of a connector asks for these instead of naming a system. They live in the model,
 //! because the compiler needs them without any connector.
 
-use super::{Format, MessageFormat};
+use super::{MessageFormat, StorageFormat};
 
 /// What a location can store, and how it can be read and written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub enum NonFiniteFloats {
     Nowhere,
 }
 
-impl Format {
+impl StorageFormat {
     /// The capabilities of every location with this format.
     #[must_use]
     pub fn capabilities(&self) -> Capabilities {

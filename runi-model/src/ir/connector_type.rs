@@ -1,6 +1,6 @@
 //! The values of `type=` in sources and sinks, and their arguments.
 
-use super::System;
+use super::DatabaseSystem;
 use std::sync::LazyLock;
 
 /// A value of `type=` in a source or sink.
@@ -17,7 +17,7 @@ pub struct ConnectorType {
 
 /// All types, including planned ones.
 pub static CONNECTOR_TYPES: LazyLock<Vec<ConnectorType>> = LazyLock::new(|| {
-    let databases = System::ALL.iter().map(|system| {
+    let databases = DatabaseSystem::ALL.iter().map(|system| {
         if system.is_embedded() {
             available(system.name(), &[("path", None), ("table", None)])
         } else {
@@ -27,7 +27,7 @@ pub static CONNECTOR_TYPES: LazyLock<Vec<ConnectorType>> = LazyLock::new(|| {
     OTHER_TYPES.iter().copied().chain(databases).collect()
 });
 
-/// The types that are not a [`System`].
+/// The types that are not a [`DatabaseSystem`].
 const OTHER_TYPES: &[ConnectorType] = &[
     available(
         "csv",

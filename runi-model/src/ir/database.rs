@@ -3,7 +3,7 @@
 //! The path of a table is that of its database, followed by its name: `mysql://host/shop/orders` or `data/shop.db/orders`. So the rules for
 //! paths also hold for a database file, and each of its tables is a dataset of its own.
 
-use super::{Format, Location, NonFiniteFloats, SnowflakeUrl, TableName};
+use super::{DataLocation, NonFiniteFloats, SnowflakeUrl, StorageFormat, TableName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -41,11 +41,11 @@ macro_rules! systems {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(rename_all = "lowercase")]
         #[non_exhaustive]
-        pub enum System {
+        pub enum DatabaseSystem {
             $($variant,)*
         }
 
-        impl System {
+        impl DatabaseSystem {
             /// Every system, in the order of the table.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
@@ -93,7 +93,7 @@ systems! {
     },
 }
 
-impl System {
+impl DatabaseSystem {
     /// The tables that Runi creates for itself.
     const OWN_TABLES: [&str; 5] = [
         "runi_loads",
@@ -193,15 +193,15 @@ impl System {
     }
 }
 
-impl fmt::Display for System {
+impl fmt::Display for DatabaseSystem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.spec().title)
     }
 }
 
 /// The system and the canonical address of the database at a connection URL.
-pub(super) fn on_server(url: &str) -> Option<(System, String)> {
-    System::ALL
+pub(super) fn on_server(url: &str) -> Option<(DatabaseSystem, String)> {
+    DatabaseSystem::ALL
         .iter()
         .find_map(|system| Some((*system, system.address(url)?)))
 }
@@ -219,17 +219,17 @@ pub(super) fn server_address(scheme: &str, text: &str, default_port: &str) -> Op
     (!server.is_empty()).then(|| format!("{scheme}://{server}/{name}"))
 }
 
-impl Location {
+impl DataLocation {
     /// A table of the database file at `path`. `None` if its name is invalid.
     #[must_use]
-    pub fn in_file(system: System, path: &str, table: &str) -> Option<Self> {
+    pub fn in_file(system: DatabaseSystem, path: &str, table: &str) -> Option<Self> {
         // Both systems ignore the case of names, so all spellings have to be the same dataset.
         Some(Self::new(
             format!(
                 "{path}/{}",
                 system.table(&table.to_ascii_lowercase())?.in_address()
             ),
-            Format::Database {
+            StorageFormat::Database {
                 system,
                 connection: None,
             },
@@ -242,7 +242,7 @@ impl Location {
         let (file, _) = self.path.rsplit_once('/')?;
         matches!(
             self.format,
-            Format::Database {
+            StorageFormat::Database {
                 connection: None,
                 ..
             }

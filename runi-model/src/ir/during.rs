@@ -1,10 +1,10 @@
 //! The pipeline of one interval.
 
-use super::{Format, Location, NodeKind, Pipeline};
+use super::{DataLocation, NodeKind, Pipeline, StorageFormat};
 use crate::interval::Interval;
-use crate::sql::Bindings;
+use crate::sql::SqlBindings;
 
-impl Location {
+impl DataLocation {
     /// The pattern for the paths of all intervals.
     #[must_use]
     pub fn of_all_intervals(&self) -> Self {
@@ -16,7 +16,7 @@ impl Location {
 
     fn narrow_to(&mut self, interval: Interval) {
         self.path = interval.in_path(&self.path);
-        if let Format::Plugin(used) = &mut self.format {
+        if let StorageFormat::Plugin(used) = &mut self.format {
             used.options
                 .values_mut()
                 .for_each(|value| *value = interval.in_path(value));
@@ -34,7 +34,7 @@ impl Pipeline {
         };
 
         let bounds = interval.bindings();
-        let bind = |bindings: &mut Bindings| {
+        let bind = |bindings: &mut SqlBindings| {
             for (name, value) in bindings {
                 if let Some((_, bound)) = bounds.iter().find(|(bound, _)| bound == name) {
                     value.clone_from(bound);

@@ -1,6 +1,6 @@
 //! Goldens, how they are compared with an output, and the synthetic rows that they may read.
 
-use super::{Origin, Pipeline};
+use super::{Pipeline, SourceOrigin};
 use crate::scalar::Duration;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ pub struct GoldenNode {
     pub before: Option<String>,
     #[serde(default, skip_serializing_if = "GoldenMode::is_default")]
     pub mode: GoldenMode,
-    pub origin: Origin,
+    pub origin: SourceOrigin,
 }
 
 impl GoldenNode {
@@ -48,7 +48,7 @@ pub struct SyntheticNode {
     /// The number of valid rows of each source.
     pub rows: u64,
     pub seed: u64,
-    pub origin: Origin,
+    pub origin: SourceOrigin,
 }
 
 impl SyntheticNode {

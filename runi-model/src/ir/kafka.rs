@@ -1,6 +1,6 @@
 //! Kafka topics: their addresses, and the formats of their messages.
 
-use super::{Format, Location};
+use super::{DataLocation, StorageFormat};
 use serde::{Deserialize, Serialize};
 
 /// The scheme of topics: `kafka://host:port/topic`, with the first broker of the connection.
@@ -8,7 +8,7 @@ pub const KAFKA: &str = "kafka";
 
 /// How a source or a sink uses a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Topic {
+pub struct TopicOptions {
     /// How the environment logs in.
     pub connection: String,
     pub format: MessageFormat,
@@ -17,7 +17,7 @@ pub struct Topic {
     pub key: Option<String>,
 }
 
-impl Topic {
+impl TopicOptions {
     /// The field that gets the key of a message.
     pub const KEY: &str = "_key";
 
@@ -30,8 +30,11 @@ impl Topic {
 
     /// The location of the topic with this name. `None` if the name is invalid.
     #[must_use]
-    pub fn at(self, brokers: &Brokers, name: &str) -> Option<Location> {
-        Some(Location::new(brokers.address(name)?, Format::Kafka(self)))
+    pub fn at(self, brokers: &KafkaUrl, name: &str) -> Option<DataLocation> {
+        Some(DataLocation::new(
+            brokers.address(name)?,
+            StorageFormat::Kafka(self),
+        ))
     }
 }
 
@@ -60,7 +63,7 @@ impl MessageFormat {
 
 /// The URL of a connection, such as `kafka://ann@one:9093,two:9093?sasl=scram-sha-512`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Brokers {
+pub struct KafkaUrl {
     /// Each is `host:port`.
     pub servers: Vec<String>,
     pub user: Option<String>,
@@ -70,7 +73,7 @@ pub struct Brokers {
     pub tls: bool,
 }
 
-impl Brokers {
+impl KafkaUrl {
     /// `None` if the URL is not one of Kafka, or has a mistake.
     #[must_use]
     pub fn parse(url: &str) -> Option<Self> {
@@ -114,7 +117,7 @@ impl Brokers {
     pub fn address(&self, topic: &str) -> Option<String> {
         self.servers
             .first()
-            .filter(|_| Topic::is_name(topic))
+            .filter(|_| TopicOptions::is_name(topic))
             .map(|server| format!("{KAFKA}://{server}/{topic}"))
     }
 }

@@ -1,29 +1,29 @@
 //! Where data is, and how it is encoded there.
 
 use super::database::{on_server, server_address};
-use super::{FixedWidth, Layout, Shape, Sheet, System};
+use super::{ColumnLayout, DatabaseSystem, FileOptions, FixedWidth, SheetOptions};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 /// The location of a source or a sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Location {
+pub struct DataLocation {
     /// A path with `/`, relative to the workspace, or an address such as `s3://bucket/rows.csv`, whose scheme chooses the connector.
     /// Sources may use globs.
     pub path: String,
-    pub format: Format,
-    #[serde(default, skip_serializing_if = "Shape::is_plain")]
-    pub shape: Box<Shape>,
+    pub format: StorageFormat,
+    #[serde(default, skip_serializing_if = "FileOptions::is_plain")]
+    pub shape: Box<FileOptions>,
 }
 
 /// How rows are encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "type")]
-pub enum Format {
-    Csv(Csv),
+pub enum StorageFormat {
+    Csv(CsvDialect),
     FixedWidth(FixedWidth),
     /// A table in a workbook of Excel or LibreOffice.
-    Spreadsheet(Sheet),
+    Spreadsheet(SheetOptions),
     /// One JSON object per line. A source also reads arrays and documents.
     Json {
         compression: Compression,
@@ -36,11 +36,11 @@ pub enum Format {
     /// Arrow IPC files.
     Arrow,
     /// A Kafka topic.
-    Kafka(super::Topic),
+    Kafka(super::TopicOptions),
     Delta,
-    /// A table in any [`System`].
+    /// A table in any [`DatabaseSystem`].
     Database {
-        system: System,
+        system: DatabaseSystem,
         /// How the environment logs in. `None` for a file.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         connection: Option<String>,
@@ -56,7 +56,7 @@ pub enum Format {
 
 /// The syntax of delimited text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Csv {
+pub struct CsvDialect {
     pub delimiter: u8,
     /// Whether the first record contains the column names.
     pub header: bool,
@@ -66,7 +66,7 @@ pub struct Csv {
     pub compression: Compression,
 }
 
-impl Default for Csv {
+impl Default for CsvDialect {
     /// Commas, a header, double quotes; an empty cell is null.
     fn default() -> Self {
         Self {
@@ -131,9 +131,9 @@ fn extension(path: &str) -> Option<&str> {
     Path::new(path).extension()?.to_str()
 }
 
-impl Location {
+impl DataLocation {
     #[must_use]
-    pub fn new(path: impl Into<String>, format: Format) -> Self {
+    pub fn new(path: impl Into<String>, format: StorageFormat) -> Self {
         Self {
             path: path.into(),
             format,
@@ -151,16 +151,16 @@ impl Location {
             .unwrap_or(&path);
         let (_, extension) = stem.rsplit_once('.')?;
         let format = match extension {
-            "csv" => Format::Csv(Csv::default()),
-            "tsv" => Format::Csv(Csv {
+            "csv" => StorageFormat::Csv(CsvDialect::default()),
+            "tsv" => StorageFormat::Csv(CsvDialect {
                 delimiter: b'\t',
-                ..Csv::default()
+                ..CsvDialect::default()
             }),
             _ => [
-                Format::json(),
-                Format::parquet(),
-                Format::Arrow,
-                Format::Spreadsheet(Sheet::default()),
+                StorageFormat::json(),
+                StorageFormat::parquet(),
+                StorageFormat::Arrow,
+                StorageFormat::Spreadsheet(SheetOptions::default()),
             ]
             .into_iter()
             .find(|format| format.record_format().extensions().contains(&extension))?,
@@ -172,7 +172,7 @@ impl Location {
     #[must_use]
     pub fn in_database(url: &str, connection: &str, table: &str) -> Option<Self> {
         if let Some((system, database)) = on_server(url) {
-            let format = Format::Database {
+            let format = StorageFormat::Database {
                 system,
                 connection: Some(connection.to_owned()),
             };
@@ -188,7 +188,7 @@ impl Location {
         );
         Some(Self::new(
             path,
-            Format::Postgres {
+            StorageFormat::Postgres {
                 connection: connection.to_owned(),
             },
         ))
@@ -197,7 +197,7 @@ impl Location {
     /// The reference of the secret that encrypts the files.
     #[must_use]
     pub fn encryption_key(&self) -> Option<&String> {
-        if let Format::Parquet { encryption_key } = &self.format {
+        if let StorageFormat::Parquet { encryption_key } = &self.format {
             encryption_key.as_ref()
         } else {
             None
@@ -248,9 +248,9 @@ pub fn has_password(url: &str) -> bool {
 /// The directory for outputs whose path is not relative. Such a path must not become one that a relative path can have, too.
 const ELSEWHERE: &str = "elsewhere";
 
-/// Where an output with this path is if its environment writes all outputs to `place`.
+/// Where an output with this path is if its environment writes all outputs to `span`.
 #[must_use]
-pub fn path_in_place(base: &str, path: &str) -> String {
+pub fn path_in_location(base: &str, path: &str) -> String {
     let base = base.trim_end_matches('/');
     match scheme(path) {
         Some(scheme) => format!(
@@ -282,7 +282,7 @@ pub fn scheme(text: &str) -> Option<&str> {
     is_scheme.then_some(scheme)
 }
 
-impl Format {
+impl StorageFormat {
     /// JSON lines. The compression depends on the file's extension.
     #[must_use]
     pub fn json() -> Self {
@@ -326,8 +326,8 @@ impl Format {
                 delimiter: csv.delimiter,
                 quote: csv.quote,
             },
-            Self::FixedWidth(format) => RecordFormat::Shaped(Layout::of_fixed_width(format)),
-            Self::Spreadsheet(sheet) => RecordFormat::Shaped(Layout::of_sheet(sheet)),
+            Self::FixedWidth(format) => RecordFormat::Shaped(ColumnLayout::of_fixed_width(format)),
+            Self::Spreadsheet(sheet) => RecordFormat::Shaped(ColumnLayout::of_sheet(sheet)),
             Self::Json { .. } => RecordFormat::Json,
             Self::Parquet { .. } => RecordFormat::Parquet,
             Self::Arrow => RecordFormat::Arrow,
@@ -349,7 +349,7 @@ pub enum RecordFormat {
         delimiter: u8,
         quote: u8,
     },
-    Shaped(Layout),
+    Shaped(ColumnLayout),
     Json,
     Parquet,
     Arrow,

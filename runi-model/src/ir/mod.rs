@@ -24,27 +24,28 @@ mod write_mode;
 
 pub use capabilities::{Capabilities, NonFiniteFloats, RowEncoding, StorageKind};
 pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
-pub use database::System;
+pub use database::DatabaseSystem;
 pub use follower::DELETED_FIELD;
 pub use golden::{GoldenMode, GoldenNode, InvalidTolerance, METRICS, SyntheticNode, Tolerance};
-pub use kafka::{Brokers, KAFKA, MessageFormat, Topic};
+pub use kafka::{KAFKA, KafkaUrl, MessageFormat, TopicOptions};
 pub use location::{
-    Compression, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database,
-    has_password, is_bucket, path_in_place, scheme,
+    Compression, CsvDialect, DataLocation, OBJECT_SCHEMES, POSTGRES, RecordFormat, StorageFormat,
+    database, has_password, is_bucket, path_in_location, scheme,
 };
 pub use partitions::is_partition_file;
 pub use plugin::{
-    Gives, PLUGIN, Plugin, PluginFiles, PluginFunction, PluginLimits, PluginType, Program, Typed,
-    plugins_in, plugins_in_mut,
+    PLUGIN, Plugin, PluginFiles, PluginFunction, PluginLimits, PluginProgram, PluginReturn,
+    PluginType, TypedNames, plugins_in, plugins_in_mut,
 };
-pub use resources::{DEFAULT_MEMORY, Priority, Resources};
+pub use resources::{DEFAULT_MEMORY, ResourceRequest, RunPriority};
 pub use shape::{
-    Ambiguous, DateOrder, FixedColumn, FixedWidth, Layout, Notation, Shape, UTF_8_SIG, UTF_16,
+    AmbiguousTime, ColumnLayout, DateOrder, FileOptions, FixedColumn, FixedWidth, UTF_8_SIG,
+    UTF_16, ValueNotation,
 };
-pub use sheet::{CellRange, Merged, SHEET_COLUMNS, Sheet, column_letters};
-pub use sink::{METADATA, Route, SinkColumn, SinkNode};
-pub use snowflake::{Authenticator, SnowflakeUrl};
-pub use stream::{EventTime, Stream, StreamSource, StreamWindow, WindowKind, WindowUpdates};
+pub use sheet::{CellRange, MergedCells, SHEET_COLUMNS, SheetOptions, column_letters};
+pub use sink::{METADATA, RowRoute, SinkColumn, SinkNode};
+pub use snowflake::{SnowflakeAuthenticator, SnowflakeUrl};
+pub use stream::{EventTime, StreamSource, StreamSpec, StreamWindow, WindowKind, WindowUpdates};
 pub use table_name::TableName;
 pub use write_mode::{VALID_FROM, VALID_TO, WriteMode};
 
@@ -54,14 +55,14 @@ use crate::interval::IntervalUnit;
 use crate::scalar::{Duration, Percent};
 use crate::schedule::Schedule;
 use crate::schema::Schema;
-use crate::sql::{Bindings, Certainty, ColumnRef, Influence};
+use crate::sql::{ColumnRef, Influence, LineageCertainty, SqlBindings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The source position of an item, for messages at run time.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Origin {
+pub struct SourceOrigin {
     /// Workspace-relative path.
     pub path: String,
     /// In bytes.
@@ -90,7 +91,7 @@ pub struct Pipeline {
     pub scenario: String,
     /// [`crate::name::slug`] of the scenario. File names and selectors use it.
     pub slug: String,
-    pub origin: Origin,
+    pub origin: SourceOrigin,
     pub layer: Option<String>,
     pub domain: Option<String>,
     pub herd: Option<String>,
@@ -98,7 +99,7 @@ pub struct Pipeline {
     pub environment: String,
     /// The variables and the functions of plugins that its SQL uses. The nodes of its own steps have them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub variables: Bindings,
+    pub variables: SqlBindings,
     /// Its paths and its SQL then contain `${start}` and `${end}` until [`Pipeline::during`] replaces them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<IntervalUnit>,
@@ -107,24 +108,24 @@ pub struct Pipeline {
     pub schedule: Option<Schedule>,
     /// What happens if a run fails for a reason that may go away.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub retry: Option<Retry>,
+    pub retry: Option<ScenarioRetry>,
     /// A run that takes longer fails, and publishes nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Duration>,
     /// What a run may use in a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub resources: Option<Resources>,
+    pub resources: Option<ResourceRequest>,
     /// The steps that get a slice of their own in a cluster, by the names of their nodes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub step_resources: BTreeMap<String, Resources>,
+    pub step_resources: BTreeMap<String, ResourceRequest>,
     /// The interval that it processes, such as `2026-01-05`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub during: Option<String>,
     /// `None` if all of its sources have an end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stream: Option<Stream>,
+    pub stream: Option<StreamSpec>,
     /// Sources and steps in topological order.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<PipelineNode>,
     pub sinks: Vec<SinkNode>,
     /// Checks of `Then` lines, applied to the rows that reach the sinks of a node. If the result is false, the row is quarantined at the
     /// stage `then`; null passes.
@@ -147,14 +148,14 @@ pub struct Pipeline {
 
 /// `@retry(times=3, backoff=30s)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retry {
+pub struct ScenarioRetry {
     /// The number of further attempts.
     pub times: u32,
     /// The time before the second attempt. It doubles with each further one.
     pub backoff: Duration,
 }
 
-impl Retry {
+impl ScenarioRetry {
     pub const BACKOFF: Duration = Duration { ms: 30_000 };
 }
 
@@ -163,7 +164,7 @@ impl Pipeline {
     #[must_use]
     pub fn new(
         scenario: impl Into<String>,
-        origin: Origin,
+        origin: SourceOrigin,
         environment: impl Into<String>,
     ) -> Self {
         Self {
@@ -185,10 +186,10 @@ impl Pipeline {
         self.mask_key
             .iter()
             .chain(&self.encryption_key)
-            .chain(self.locations().filter_map(Location::encryption_key))
+            .chain(self.locations().filter_map(DataLocation::encryption_key))
     }
 
-    pub fn sources(&self) -> impl Iterator<Item = (&Node, &SourceNode)> {
+    pub fn sources(&self) -> impl Iterator<Item = (&PipelineNode, &SourceNode)> {
         self.nodes.iter().filter_map(|node| {
             if let NodeKind::Source(source) = &node.kind {
                 Some((node, source))
@@ -199,7 +200,7 @@ impl Pipeline {
     }
 
     /// The locations of all sources and sinks.
-    pub fn locations(&self) -> impl Iterator<Item = &Location> {
+    pub fn locations(&self) -> impl Iterator<Item = &DataLocation> {
         self.sources()
             .map(|(_, source)| &source.location)
             .chain(self.sinks.iter().map(|sink| &sink.location))
@@ -260,7 +261,7 @@ impl SourceNode {
 
 /// A view: a source or a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Node {
+pub struct PipelineNode {
     pub id: NodeId,
     /// The unique name of the view.
     pub name: String,
@@ -270,7 +271,7 @@ pub struct Node {
     pub contract: Option<Arc<ContractBinding>>,
     /// Output columns that are masked in the quarantine.
     pub sensitive: Vec<String>,
-    pub origin: Origin,
+    pub origin: SourceOrigin,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -299,7 +300,7 @@ pub enum NodeKind {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceNode {
-    pub location: Location,
+    pub location: DataLocation,
     /// The contract for each row. Without one, the schema is that of the file (for CSV, all columns are strings).
     pub contract: Option<Arc<ContractBinding>>,
     /// Whether it reads only files, or versions of a Delta table, that no successful run of the scenario has read.
@@ -307,7 +308,7 @@ pub struct SourceNode {
     pub only_new: bool,
     /// Whether only rows that no successful run has read are used. The next node leaves out the others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<Since>,
+    pub since: Option<IncrementalCursor>,
     /// Whether it reads what a sink of the same scenario held before the run. The first time, it is empty.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub previous: bool,
@@ -315,7 +316,7 @@ pub struct SourceNode {
 
 /// `since=updated_at, lookback=1d`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Since {
+pub struct IncrementalCursor {
     /// The column whose values grow.
     pub column: String,
     /// Rows that are older than the newest one by at most this time are read again.
@@ -332,18 +333,18 @@ pub struct RowsNode {
     pub input: NodeId,
     /// The reusable step from which it was expanded, as `Name@version`.
     pub uses: Option<String>,
-    pub bindings: Bindings,
+    pub bindings: SqlBindings,
     /// Guards. A row is chosen if all are true; null counts as false.
-    pub when: Vec<Condition>,
+    pub when: Vec<RowCondition>,
     pub actions: Vec<RowAction>,
     /// Conditions for the chosen rows that remain. False fails, null passes.
-    pub then: Vec<Condition>,
+    pub then: Vec<RowCondition>,
     /// The policy for rows for which a condition or the evaluation fails.
     pub on_fail: OnFail,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Condition {
+pub struct RowCondition {
     /// The title, or the expression if there is none.
     pub title: String,
     /// SQL over the columns at that point.
@@ -372,11 +373,11 @@ pub struct QueryNode {
     pub sql: String,
     /// The reusable step from which it was expanded, as `Name@version`.
     pub uses: Option<String>,
-    pub bindings: Bindings,
+    pub bindings: SqlBindings,
     /// The views that the query reads, as `(name in the SQL, node)`. Includes `input` if the query reads it.
     pub views: Vec<(String, NodeId)>,
     /// Conditions for the output rows.
-    pub then: Vec<Condition>,
+    pub then: Vec<RowCondition>,
     /// The policy for rows that break a condition.
     pub on_fail: OnFail,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -395,8 +396,8 @@ pub struct MinGroup {
 pub struct CheckNode {
     /// The node whose rows are checked.
     pub input: NodeId,
-    pub condition: Condition,
-    pub origin: Origin,
+    pub condition: RowCondition,
+    pub origin: SourceOrigin,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -407,13 +408,13 @@ pub struct QualityNode {
     pub max_invalid: Option<Percent>,
     /// The minimum number of valid rows.
     pub min_rows: Option<u64>,
-    pub origin: Origin,
+    pub origin: SourceOrigin,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssertNode {
-    pub condition: Condition,
-    pub origin: Origin,
+    pub condition: RowCondition,
+    pub origin: SourceOrigin,
 }
 
 /// The event that sends an alert.
@@ -463,7 +464,7 @@ pub struct AlertNode {
     pub on: AlertEvent,
     /// A path, to which JSON lines are appended, or an http(s) address, to which JSON is posted.
     pub target: String,
-    pub origin: Origin,
+    pub origin: SourceOrigin,
 }
 
 impl AlertNode {
@@ -486,6 +487,6 @@ pub struct ColumnLineage {
     pub column: String,
     /// Source columns, and how each influences the value.
     pub from: Vec<(ColumnRef, Influence)>,
-    pub certainty: Certainty,
+    pub certainty: LineageCertainty,
     pub mask: Option<Mask>,
 }

@@ -1,24 +1,26 @@
 //! The files of a sink with `partition=`, such as `sales/day=2026-01-05/part-runi.parquet`.
 
-use super::{Compression, Csv, Format, Location};
+use super::{Compression, CsvDialect, DataLocation, StorageFormat};
 
 /// Other programs give their files other names. So a sink knows which files it may remove.
 const STEM: &str = "part-runi";
 
-impl Location {
+impl DataLocation {
     /// The name of the file in each partition, if this is a directory with partitions. `None` for a table.
     #[must_use]
     pub fn partition_file(&self) -> Option<String> {
         let (extension, compression) = match self.format {
-            Format::Csv(Csv { compression, .. }) => ("csv", compression),
-            Format::FixedWidth(_) | Format::Spreadsheet(_) | Format::Plugin(_) => return None,
-            Format::Json { compression } => ("jsonl", compression),
-            Format::Parquet { .. } => ("parquet", Compression::None),
-            Format::Arrow => ("arrow", Compression::None),
-            Format::Delta
-            | Format::Postgres { .. }
-            | Format::Database { .. }
-            | Format::Kafka(_) => return None,
+            StorageFormat::Csv(CsvDialect { compression, .. }) => ("csv", compression),
+            StorageFormat::FixedWidth(_)
+            | StorageFormat::Spreadsheet(_)
+            | StorageFormat::Plugin(_) => return None,
+            StorageFormat::Json { compression } => ("jsonl", compression),
+            StorageFormat::Parquet { .. } => ("parquet", Compression::None),
+            StorageFormat::Arrow => ("arrow", Compression::None),
+            StorageFormat::Delta
+            | StorageFormat::Postgres { .. }
+            | StorageFormat::Database { .. }
+            | StorageFormat::Kafka(_) => return None,
         };
         let compressed = match compression.resolve(&self.path) {
             Compression::Gzip => ".gz",

@@ -1,8 +1,8 @@
 //! Plugins: code of users, which adds functions, steps, formats and connectors. See `docs/plugins.md`.
 
-use super::{Format, Location, NodeKind, Pipeline};
+use super::{DataLocation, NodeKind, Pipeline, StorageFormat};
 use crate::scalar::Duration;
-use crate::sql::{Binding, Bindings};
+use crate::sql::{SqlBinding, SqlBindings};
 use crate::types::DataType;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub struct Plugin {
     pub name: String,
     /// The hash of its files: `blake3:` and 64 hex digits.
     pub digest: String,
-    pub program: Program,
+    pub program: PluginProgram,
     pub limits: PluginLimits,
     /// The servers that the connectors of a component can reach, such as `https://api.example.com`.
     pub hosts: Vec<String>,
@@ -32,7 +32,7 @@ pub struct Plugin {
 /// How a plugin runs.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Program {
+pub enum PluginProgram {
     /// The file with a WebAssembly component.
     Component(String),
     /// A program and its arguments.
@@ -83,7 +83,7 @@ impl fmt::Debug for PluginFiles {
 }
 
 /// The names and types of columns or parameters.
-pub type Typed = Vec<(String, DataType)>;
+pub type TypedNames = Vec<(String, DataType)>;
 
 /// A function or a step of a plugin, as SQL calls it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -91,30 +91,33 @@ pub struct PluginFunction {
     pub plugin: Arc<Plugin>,
     pub name: String,
     /// Its parameters.
-    pub takes: Typed,
-    pub gives: Gives,
+    pub takes: TypedNames,
+    pub gives: PluginReturn,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Gives {
+pub enum PluginReturn {
     /// A function has one value for each row.
     Value(DataType),
     /// A step makes any number of rows from all rows of a view.
-    Rows { needs: Typed, columns: Typed },
+    Rows {
+        needs: TypedNames,
+        columns: TypedNames,
+    },
 }
 
 impl PluginFunction {
     /// How to call it, such as `initials(name string)`.
     #[must_use]
     pub fn usage(&self) -> String {
-        let listed = |typed: &Typed| {
+        let listed = |typed: &TypedNames| {
             typed
                 .iter()
                 .map(|(name, ty)| format!("{name} {ty}"))
                 .collect::<Vec<_>>()
         };
-        let view = if let Gives::Rows { needs, .. } = &self.gives {
+        let view = if let PluginReturn::Rows { needs, .. } = &self.gives {
             vec![format!("VIEW with ({})", listed(needs).join(", "))]
         } else {
             Vec::new()
@@ -140,11 +143,11 @@ pub struct PluginType {
     pub secrets: BTreeMap<String, String>,
 }
 
-impl Location {
+impl DataLocation {
     /// The connector of a plugin, if it reaches this location.
     #[must_use]
     pub fn plugin_connector(&self) -> Option<&PluginType> {
-        if let Format::Plugin(connector) = &self.format {
+        if let StorageFormat::Plugin(connector) = &self.format {
             Some(connector).filter(|_| self.scheme() == Some(PLUGIN))
         } else {
             None
@@ -159,16 +162,16 @@ impl Location {
 }
 
 /// The plugins whose functions are among these bindings.
-pub fn plugins_in(bindings: &Bindings) -> impl Iterator<Item = &Arc<Plugin>> {
+pub fn plugins_in(bindings: &SqlBindings) -> impl Iterator<Item = &Arc<Plugin>> {
     bindings
         .iter()
         .filter_map(|(_, binding)| Some(&binding.function()?.plugin))
 }
 
 /// As [`plugins_in`], to replace them.
-pub fn plugins_in_mut(bindings: &mut Bindings) -> impl Iterator<Item = &mut Arc<Plugin>> {
+pub fn plugins_in_mut(bindings: &mut SqlBindings) -> impl Iterator<Item = &mut Arc<Plugin>> {
     bindings.iter_mut().filter_map(|(_, binding)| {
-        if let Binding::Function(function) = binding {
+        if let SqlBinding::Function(function) = binding {
             Some(&mut function.plugin)
         } else {
             None
@@ -185,7 +188,7 @@ impl Pipeline {
             NodeKind::Query(query) => Some(&query.bindings),
         });
         let of_locations = self.locations().filter_map(|location| {
-            if let Format::Plugin(used) = &location.format {
+            if let StorageFormat::Plugin(used) = &location.format {
                 Some(&used.plugin)
             } else {
                 None
@@ -211,7 +214,7 @@ impl Pipeline {
             .into_iter()
             .chain(self.sinks.iter_mut().map(|sink| &mut sink.location));
         let of_locations = locations.filter_map(|location| {
-            if let Format::Plugin(used) = &mut location.format {
+            if let StorageFormat::Plugin(used) = &mut location.format {
                 Some(&mut used.plugin)
             } else {
                 None

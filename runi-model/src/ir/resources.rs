@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// `@resources(cpu=2, memory=4GiB, priority=high)`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resources {
+pub struct ResourceRequest {
     /// In thousandths of a core.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_milli: Option<u64>,
@@ -12,8 +12,8 @@ pub struct Resources {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,
     /// Of the runs of a herd that wait, those with the highest priority start first.
-    #[serde(default, skip_serializing_if = "Priority::is_normal")]
-    pub priority: Priority,
+    #[serde(default, skip_serializing_if = "RunPriority::is_normal")]
+    pub priority: RunPriority,
     /// The requested number of executors. The embedded engine runs the step in one slice (W1340).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub executors: Option<usize>,
@@ -21,14 +21,14 @@ pub struct Resources {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Priority {
+pub enum RunPriority {
     Low,
     #[default]
     Normal,
     High,
 }
 
-impl Priority {
+impl RunPriority {
     /// The names in a feature.
     pub const ALL: [(&str, Self); 3] = [
         ("low", Self::Low),
@@ -48,7 +48,7 @@ pub const DEFAULT_MEMORY: u64 = 1 << 30;
 const LEAST_CPU_MILLI: u64 = 10;
 const LEAST_MEMORY: u64 = 64 << 20;
 
-impl Resources {
+impl ResourceRequest {
     /// The largest value that `executors=` accepts.
     pub const MAX_EXECUTORS: usize = 32;
 

@@ -1,6 +1,6 @@
 //! How programs and people write files differently: encodings, numbers, dates, and the location of the records in a file.
 
-use super::{Format, Location, RecordFormat};
+use super::{DataLocation, RecordFormat, StorageFormat};
 use chrono::{DateTime, NaiveDate, NaiveDateTime};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write as _;
@@ -14,7 +14,7 @@ pub const UTF_16: &str = "utf-16";
 /// The settings that several formats of files share. The default is UTF-8 with the values of ISO 8601 and SQL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Shape {
+pub struct FileOptions {
     /// [`UTF_8_SIG`], [`UTF_16`], or a name of the WHATWG Encoding Standard in lower case. `None` is UTF-8.
     pub encoding: Option<String>,
     /// The number of lines before the header or the first record.
@@ -25,13 +25,13 @@ pub struct Shape {
     pub filename: Option<String>,
     /// The field that gets the modification time of the file.
     pub file_modified: Option<String>,
-    pub notation: Notation,
+    pub notation: ValueNotation,
 }
 
 /// How values are written as text.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Notation {
+pub struct ValueNotation {
     pub decimal_comma: bool,
     pub thousands: Option<char>,
     pub date_order: Option<DateOrder>,
@@ -39,7 +39,7 @@ pub struct Notation {
     pub date_formats: Vec<String>,
     pub timestamp_formats: Vec<String>,
     /// Which instant a local time means that occurs twice. `None` quarantines it.
-    pub ambiguous: Option<Ambiguous>,
+    pub ambiguous: Option<AmbiguousTime>,
     /// Whether a local time that never occurs becomes the end of the gap. Otherwise, it is quarantined.
     pub shifts_forward: bool,
     /// Whether the texts come from the cells of a spreadsheet: people have typed them, and some stand for errors.
@@ -61,7 +61,7 @@ impl DateOrder {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Ambiguous {
+pub enum AmbiguousTime {
     Earlier,
     Later,
 }
@@ -84,7 +84,7 @@ pub struct FixedColumn {
     pub end: u32,
 }
 
-impl Shape {
+impl FileOptions {
     #[must_use]
     pub fn is_plain(&self) -> bool {
         *self == Self::default()
@@ -96,7 +96,7 @@ impl Shape {
     }
 }
 
-impl Notation {
+impl ValueNotation {
     /// Why a format of `strftime` cannot read dates or timestamps, as a phrase that continues "the format …".
     #[must_use]
     pub fn format_problem(format: &str, has_time: bool) -> Option<&'static str> {
@@ -129,7 +129,7 @@ impl Notation {
 
 /// What decides the columns of files that have more settings than CSV and JSON lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Layout {
+pub struct ColumnLayout {
     kind: LayoutKind,
     /// Whether the columns are found by their names.
     pub has_names: bool,
@@ -156,8 +156,8 @@ fn hash(value: &impl Serialize) -> u64 {
         .map_or(0, |start| u64::from_le_bytes(*start))
 }
 
-impl Layout {
-    pub(super) fn of_sheet(sheet: &super::Sheet) -> Self {
+impl ColumnLayout {
+    pub(super) fn of_sheet(sheet: &super::SheetOptions) -> Self {
         let part = sheet
             .name
             .as_ref()
@@ -192,7 +192,7 @@ impl Layout {
 
     pub(super) fn extensions(self) -> &'static [&'static str] {
         match self.kind {
-            LayoutKind::Csv => Format::Csv(super::Csv::default())
+            LayoutKind::Csv => StorageFormat::Csv(super::CsvDialect::default())
                 .record_format()
                 .extensions(),
             LayoutKind::Json => RecordFormat::Json.extensions(),
@@ -202,7 +202,7 @@ impl Layout {
     }
 }
 
-impl std::fmt::Display for Layout {
+impl std::fmt::Display for ColumnLayout {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self.kind {
             LayoutKind::Csv => "CSV with its own `encoding=`, `skip=` or `decimal_separator=`",
@@ -213,8 +213,8 @@ impl std::fmt::Display for Layout {
     }
 }
 
-impl Location {
-    /// As [`Format::record_format`], with the settings of the shape that change which cell belongs to which column.
+impl DataLocation {
+    /// As [`StorageFormat::record_format`], with the settings of the shape that change which cell belongs to which column.
     #[must_use]
     pub fn record_format(&self) -> RecordFormat {
         let (plain, shape) = (self.format.record_format(), &self.shape);
@@ -247,7 +247,7 @@ impl Location {
             shape.skip,
             shape.notation.decimal_comma,
         ));
-        RecordFormat::Shaped(Layout {
+        RecordFormat::Shaped(ColumnLayout {
             kind,
             has_names,
             part: root.first().map(hash),
@@ -259,28 +259,30 @@ impl Location {
     #[must_use]
     pub fn is_shaped(&self) -> bool {
         !self.shape.is_plain()
-            || matches!(self.format, Format::FixedWidth(_) | Format::Spreadsheet(_))
+            || matches!(
+                self.format,
+                StorageFormat::FixedWidth(_) | StorageFormat::Spreadsheet(_)
+            )
     }
 
     /// How the texts of the records are converted to values.
     #[must_use]
-    pub fn notation(&self) -> Notation {
+    pub fn notation(&self) -> ValueNotation {
         let own = &self.shape.notation;
-        Notation {
-            is_sheet: own.is_sheet || matches!(self.format, Format::Spreadsheet(_)),
+        ValueNotation {
+            is_sheet: own.is_sheet || matches!(self.format, StorageFormat::Spreadsheet(_)),
             ..own.clone()
         }
     }
 }
 
-impl Format {
+impl StorageFormat {
     /// The texts that mean null. `None` if the format has its own way to write null.
     #[must_use]
     pub fn nulls(&self) -> Option<&[String]> {
         match self {
-            Self::Csv(super::Csv { nulls, .. }) | Self::FixedWidth(FixedWidth { nulls, .. }) => {
-                Some(nulls)
-            }
+            Self::Csv(super::CsvDialect { nulls, .. })
+            | Self::FixedWidth(FixedWidth { nulls, .. }) => Some(nulls),
             Self::Spreadsheet(sheet) => Some(&sheet.nulls),
             _ => None,
         }

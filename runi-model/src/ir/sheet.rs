@@ -8,26 +8,26 @@ pub const SHEET_COLUMNS: u32 = 16_384;
 
 /// A table in a workbook.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sheet {
+pub struct SheetOptions {
     /// `None` is the first sheet that is not hidden.
     pub name: Option<String>,
     pub range: CellRange,
     /// The number of rows with the names of the columns.
     pub header: u8,
-    pub merged: Merged,
+    pub merged: MergedCells,
     /// Whether the first empty row below the header ends the table.
     pub stop_at_empty: bool,
     /// Texts and errors that mean null. An empty cell always does.
     pub nulls: Vec<String>,
 }
 
-impl Default for Sheet {
+impl Default for SheetOptions {
     fn default() -> Self {
         Self {
             name: None,
             range: CellRange::ALL,
             header: 1,
-            merged: Merged::Labels,
+            merged: MergedCells::Labels,
             stop_at_empty: false,
             nulls: vec![String::new()],
         }
@@ -37,7 +37,7 @@ impl Default for Sheet {
 /// Which cells of a merged area below the header have its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Merged {
+pub enum MergedCells {
     /// Those of its first column, unless the value is a number: a repeated amount would change a sum.
     Labels,
     /// All of them.

@@ -1,6 +1,6 @@
 //! Sinks, their rows and their columns.
 
-use super::{ContractBinding, Location, NodeId, Origin, WriteMode};
+use super::{ContractBinding, DataLocation, NodeId, SourceOrigin, WriteMode};
 use crate::contract::Mask;
 use crate::scalar::Duration;
 use serde::{Deserialize, Serialize};
@@ -12,9 +12,9 @@ pub struct SinkNode {
     pub name: String,
     /// The node that it reads. Ignored for the quarantine, which receives the invalid rows of all stages.
     pub input: NodeId,
-    pub route: Route,
+    pub route: RowRoute,
     /// The compression `auto` follows the extension of the path.
-    pub location: Location,
+    pub location: DataLocation,
     #[serde(flatten)]
     pub mode: WriteMode,
     pub contract: Option<Arc<ContractBinding>>,
@@ -32,7 +32,7 @@ pub struct SinkNode {
     pub time_travel: Option<Duration>,
     /// The output columns, in order: the fields of the contract, or the columns of the input.
     pub columns: Vec<SinkColumn>,
-    pub origin: Origin,
+    pub origin: SourceOrigin,
 }
 
 /// The columns that `metadata=true` adds to a sink: the run, the contract with its digest, and the time at which the run started. Sources do not
@@ -58,7 +58,7 @@ pub struct SinkColumn {
 /// The rows that a sink receives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Route {
+pub enum RowRoute {
     All,
     /// A row goes to the first `When` sink of its node that matches.
     When(String),

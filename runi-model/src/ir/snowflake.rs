@@ -1,12 +1,12 @@
 //! The URL of a connection to Snowflake: `snowflake://user@account/database?warehouse=…&role=…`.
 
-use super::System;
+use super::DatabaseSystem;
 
 const DOMAIN: &str = ".snowflakecomputing.com";
 
 /// What the secret of a connection is, unless it is a private key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Authenticator {
+pub enum SnowflakeAuthenticator {
     Password,
     /// The secret must be a private key.
     KeyPair,
@@ -24,7 +24,7 @@ pub struct SnowflakeUrl {
     pub database: String,
     pub warehouse: Option<String>,
     pub role: Option<String>,
-    pub authenticator: Authenticator,
+    pub authenticator: SnowflakeAuthenticator,
     /// The file with the certificates to trust, instead of those of the system.
     pub authorities: Option<String>,
 }
@@ -34,7 +34,7 @@ impl SnowflakeUrl {
     #[must_use]
     pub fn parse(url: &str) -> Option<Self> {
         let rest = url
-            .strip_prefix(System::Snowflake.name())?
+            .strip_prefix(DatabaseSystem::Snowflake.name())?
             .strip_prefix("://")?;
         let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
         let (login, database) = rest.split_once('/')?;
@@ -74,7 +74,7 @@ impl SnowflakeUrl {
             database: has_only(database, "_$").then(|| database.to_ascii_lowercase())?,
             warehouse: None,
             role: None,
-            authenticator: Authenticator::Password,
+            authenticator: SnowflakeAuthenticator::Password,
             authorities: None,
         };
 
@@ -88,10 +88,10 @@ impl SnowflakeUrl {
                 ("sslrootcert", path) => found.authorities = Some(path.to_owned()),
                 ("authenticator", name) => {
                     found.authenticator = match name.to_ascii_lowercase().as_str() {
-                        "snowflake" => Authenticator::Password,
-                        "snowflake_jwt" => Authenticator::KeyPair,
-                        "programmatic_access_token" => Authenticator::AccessToken,
-                        "oauth" => Authenticator::OAuth,
+                        "snowflake" => SnowflakeAuthenticator::Password,
+                        "snowflake_jwt" => SnowflakeAuthenticator::KeyPair,
+                        "programmatic_access_token" => SnowflakeAuthenticator::AccessToken,
+                        "oauth" => SnowflakeAuthenticator::OAuth,
                         _ => return None,
                     };
                 }
@@ -112,7 +112,7 @@ impl SnowflakeUrl {
     pub(super) fn address(&self) -> String {
         format!(
             "{}://{}/{}",
-            System::Snowflake.name(),
+            DatabaseSystem::Snowflake.name(),
             self.server.strip_suffix(DOMAIN).unwrap_or(&self.server),
             self.database
         )

@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 
 /// How the sources of a stream hold their rows back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stream {
+pub struct StreamSpec {
     /// The sources without an end. Each batch reads the other sources as a whole.
     pub sources: Vec<StreamSource>,
     /// Without a window, no row waits.
     pub window: Option<StreamWindow>,
 }
 
-impl Stream {
+impl StreamSpec {
     /// What decides which rows a batch has. If it changes, the windows that are written do not fit the next ones.
     #[must_use]
     pub fn shape(&self) -> String {

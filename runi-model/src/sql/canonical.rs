@@ -1,6 +1,6 @@
 //! Compares the meaning of SQL texts.
 //!
-//! An engine converts SQL to a normal form ([`Canonical`]) that does not depend on layout, aliases, the sides of `=` or the order of
+//! An engine converts SQL to a normal form ([`CanonicalSql`]) that does not depend on layout, aliases, the sides of `=` or the order of
 //! conditions. Texts with equal forms have the same meaning. Texts with different forms may still have the same meaning, but this is not
 //! detected.
 
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The normal form of an expression or a `select`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Canonical {
+pub struct CanonicalSql {
     /// Texts with equal forms give the same value for every row, and fail for the same rows.
     pub form: String,
     /// Like `form`, but conditions are sorted even if one of them can fail (`a / b > 1`). Texts that are equal only here may fail for
@@ -23,13 +23,13 @@ pub struct Canonical {
 pub struct Conjunct {
     pub form: String,
     /// Set when the condition can be compared with others.
-    pub constraint: Option<Constraint>,
+    pub constraint: Option<ValueConstraint>,
 }
 
 /// A condition that can be stronger or weaker than another one on the same value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Constraint {
-    Bound(Bound),
+pub enum ValueConstraint {
+    Bound(ComparisonBound),
     /// `subject in (…)`.
     OneOf {
         /// The normal form of the compared value.
@@ -41,7 +41,7 @@ pub enum Constraint {
 
 /// `subject <= limit` and similar comparisons.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Bound {
+pub struct ComparisonBound {
     /// The normal form of the compared value, without a cast to a wider type.
     pub subject: String,
     /// The type of the limit.
@@ -58,7 +58,7 @@ pub struct Bound {
 
 /// The relation of a new text to an old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Relation {
+pub enum SqlEquivalence {
     /// The meaning is the same.
     Same,
     /// The conditions are the same in another order, and one of them can fail.
@@ -72,7 +72,7 @@ pub enum Relation {
     Different,
 }
 
-impl Constraint {
+impl ValueConstraint {
     /// Whether every value that satisfies `self` satisfies `other`.
     fn implies(&self, other: &Self) -> bool {
         match (self, other) {
@@ -89,7 +89,7 @@ impl Constraint {
     }
 }
 
-impl Bound {
+impl ComparisonBound {
     fn implies(&self, other: &Self) -> bool {
         if self.subject != other.subject || self.upper != other.upper {
             return false;
@@ -121,7 +121,7 @@ impl Conjunct {
     }
 }
 
-impl Canonical {
+impl CanonicalSql {
     /// Whether every row that satisfies `self` satisfies `other`, and every row that breaks `other` breaks `self`.
     #[must_use]
     pub fn implies(&self, other: &Self) -> bool {
@@ -190,18 +190,18 @@ impl Canonical {
 
     /// Compares `self` with a new version.
     #[must_use]
-    pub fn relate(&self, new: &Self) -> Relation {
+    pub fn relate(&self, new: &Self) -> SqlEquivalence {
         if self.form == new.form {
-            return Relation::Same;
+            return SqlEquivalence::Same;
         }
         if self.unordered == new.unordered {
-            return Relation::Reordered;
+            return SqlEquivalence::Reordered;
         }
         match (new.implies(self), self.implies(new)) {
-            (true, false) => Relation::Tighter,
-            (false, true) => Relation::Looser,
-            _ if self.is_mixed(new) => Relation::Mixed,
-            _ => Relation::Different,
+            (true, false) => SqlEquivalence::Tighter,
+            (false, true) => SqlEquivalence::Looser,
+            _ if self.is_mixed(new) => SqlEquivalence::Mixed,
+            _ => SqlEquivalence::Different,
         }
     }
 
@@ -277,11 +277,11 @@ fn future_columns_form(view: &str) -> String {
 
 /// Combines the results of comparing two texts under the old and the new schema. `None` means that they could not be compared.
 #[must_use]
-pub fn common_relation(relations: [Option<Relation>; 2]) -> Relation {
+pub fn common_relation(relations: [Option<SqlEquivalence>; 2]) -> SqlEquivalence {
     match relations {
         [Some(before), Some(after)] if before == after => before,
         [Some(one), None] | [None, Some(one)] => one,
-        _ => Relation::Different,
+        _ => SqlEquivalence::Different,
     }
 }
 
@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     fn bound(upper: bool, inclusive: bool, rank: i128) -> Conjunct {
-        let constraint = Constraint::Bound(Bound {
+        let constraint = ValueConstraint::Bound(ComparisonBound {
             subject: "x".to_owned(),
             ty: "int".to_owned(),
             upper,
@@ -311,9 +311,9 @@ mod tests {
         }
     }
 
-    fn all(conjuncts: Vec<Conjunct>) -> Canonical {
+    fn all(conjuncts: Vec<Conjunct>) -> CanonicalSql {
         let form = format!("{conjuncts:?}");
-        Canonical {
+        CanonicalSql {
             unordered: form.clone(),
             form,
             conjuncts,
@@ -323,12 +323,24 @@ mod tests {
     #[test]
     fn bounds_are_compared_by_the_values_they_accept() {
         let cases = [
-            ((true, true, 10), (true, true, 20), Relation::Looser),
-            ((true, true, 20), (true, true, 10), Relation::Tighter),
-            ((true, true, 10), (true, false, 10), Relation::Tighter),
-            ((false, true, 10), (false, true, 20), Relation::Tighter),
-            ((false, false, 10), (false, true, 10), Relation::Looser),
-            ((false, true, 10), (true, true, 10), Relation::Different),
+            ((true, true, 10), (true, true, 20), SqlEquivalence::Looser),
+            ((true, true, 20), (true, true, 10), SqlEquivalence::Tighter),
+            ((true, true, 10), (true, false, 10), SqlEquivalence::Tighter),
+            (
+                (false, true, 10),
+                (false, true, 20),
+                SqlEquivalence::Tighter,
+            ),
+            (
+                (false, false, 10),
+                (false, true, 10),
+                SqlEquivalence::Looser,
+            ),
+            (
+                (false, true, 10),
+                (true, true, 10),
+                SqlEquivalence::Different,
+            ),
         ];
         for ((upper, inclusive, rank), (new_upper, new_inclusive, new_rank), wanted) in cases {
             let (old, new) = (
@@ -341,7 +353,7 @@ mod tests {
 
     #[test]
     fn columns_are_compared_one_by_one() {
-        let query = |form: &str| Canonical {
+        let query = |form: &str| CanonicalSql {
             form: form.to_owned(),
             unordered: String::new(),
             conjuncts: Vec::new(),
@@ -381,9 +393,9 @@ mod tests {
         );
         assert_eq!(
             (one.relate(&two), two.relate(&one)),
-            (Relation::Tighter, Relation::Looser)
+            (SqlEquivalence::Tighter, SqlEquivalence::Looser)
         );
         let moved = all(vec![bound(true, true, 5), bound(false, true, 0)]);
-        assert_eq!(two.relate(&moved), Relation::Mixed);
+        assert_eq!(two.relate(&moved), SqlEquivalence::Mixed);
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// What the values of a column are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum StreamColumnRole {
     /// The event time.
     Time,
     Start,
@@ -19,11 +19,11 @@ pub enum Role {
 
 /// The rows of a view in each batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Flow {
+pub enum StreamFlow {
     /// All rows of something that has an end.
     Table,
     /// Each row is in one batch. The roles are those of the columns with these names.
-    Stream(BTreeMap<String, Role>),
+    Stream(BTreeMap<String, StreamColumnRole>),
     /// A second stream beside that of the window. A batch has the rows that a join within a time needs.
     Partner,
 }
@@ -31,14 +31,14 @@ pub enum Flow {
 /// The rows of a `select` in a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueryFlow {
-    pub flow: Flow,
-    /// The views with [`Flow::Partner`] that it joins, and which of their rows it needs.
+    pub flow: StreamFlow,
+    /// The views with [`StreamFlow::Partner`] that it joins, and which of their rows it needs.
     pub joined: Vec<(String, EventTime)>,
 }
 
 /// Why a `select` would give different rows in a stream than in a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unbounded {
+pub struct UnboundedReason {
     /// A main clause.
     pub why: String,
     pub help: String,
@@ -47,15 +47,16 @@ pub struct Unbounded {
 impl WindowKind {
     /// Whether rows with the same values in columns with these roles are always in the same batch.
     #[must_use]
-    pub fn is_bounded_by(&self, roles: &[Role]) -> bool {
-        let has_edge = roles.contains(&Role::Start) || roles.contains(&Role::End);
+    pub fn is_bounded_by(&self, roles: &[StreamColumnRole]) -> bool {
+        let has_edge =
+            roles.contains(&StreamColumnRole::Start) || roles.contains(&StreamColumnRole::End);
         match self {
             Self::Fixed { length, every } => {
-                has_edge || length == every && roles.contains(&Role::Time)
+                has_edge || length == every && roles.contains(&StreamColumnRole::Time)
             }
             Self::Session { by, .. } => {
-                (has_edge || roles.contains(&Role::Time))
-                    && (0..by.len()).all(|at| roles.contains(&Role::By(at)))
+                (has_edge || roles.contains(&StreamColumnRole::Time))
+                    && (0..by.len()).all(|at| roles.contains(&StreamColumnRole::By(at)))
             }
         }
     }

@@ -12,11 +12,12 @@ mod text;
 mod tokens;
 
 pub use canonical::{
-    Bound, Canonical, Conjunct, Constraint, Relation, common_relation, future_columns, view_form,
+    CanonicalSql, ComparisonBound, Conjunct, SqlEquivalence, ValueConstraint, common_relation,
+    future_columns, view_form,
 };
 pub use dependence::{Dependence, MaskSet};
-pub use flow::{Flow, QueryFlow, Role, Unbounded};
-pub use operator::{Influence, Operator};
+pub use flow::{QueryFlow, StreamColumnRole, StreamFlow, UnboundedReason};
+pub use operator::{Influence, OperatorKind};
 pub use text::{cast_sql, literal, quote_name, readable_cast, readable_name};
 pub use tokens::{replace_names, same_tokens, token_form};
 
@@ -30,7 +31,7 @@ use std::ops::Range;
 /// The value of a `$name` in SQL. Bindings replace *tokens*, never text.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Binding {
+pub enum SqlBinding {
     /// A typed value.
     Value {
         ty: DataType,
@@ -45,7 +46,7 @@ pub enum Binding {
     Function(Box<PluginFunction>),
 }
 
-impl Binding {
+impl SqlBinding {
     #[must_use]
     pub fn function(&self) -> Option<&PluginFunction> {
         if let Self::Function(function) = self {
@@ -57,7 +58,7 @@ impl Binding {
 }
 
 /// Parameters by name, without `$`.
-pub type Bindings = Vec<(String, Binding)>;
+pub type SqlBindings = Vec<(String, SqlBinding)>;
 
 /// A column of a view.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -115,7 +116,7 @@ pub struct ImpossibleComparison {
 /// The certainty of lineage.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Certainty {
+pub enum LineageCertainty {
     /// All dependencies are known.
     Exact,
     /// The listed columns include all dependencies, and may include others.
@@ -134,14 +135,14 @@ pub struct TypedColumn {
     pub from: Vec<(ColumnRef, Dependence)>,
     /// Other columns with the same value, because a join or a condition compares them for equality; sorted.
     pub equals: Vec<ColumnRef>,
-    pub certainty: Certainty,
+    pub certainty: LineageCertainty,
 }
 
 /// A typed `select`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TypedQuery {
     pub columns: Vec<TypedColumn>,
-    /// Columns that determine which rows are returned, how often, and in which order: see [`Operator::Choice`].
+    /// Columns that determine which rows are returned, how often, and in which order: see [`OperatorKind::Choice`].
     pub row_influences: Vec<(ColumnRef, Dependence)>,
     pub views: Vec<String>,
     /// The part that can fail for some rows.
@@ -229,7 +230,7 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         &self,
         sql: &str,
         input: &Schema,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Result<TypedExpr, Vec<SqlError>>;
 
     /// Types a `select` over named views.
@@ -240,7 +241,7 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Result<TypedQuery, Vec<SqlError>>;
 
     /// Checks that a `select` without errors can leave out small groups. Returns the columns that tell the members of a group apart.
@@ -251,7 +252,7 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
+        bindings: &SqlBindings,
         floor: &MinGroup,
     ) -> Result<Vec<ColumnRef>, MinGroupError>;
 
@@ -262,11 +263,11 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
     fn flow(
         &self,
         query: &QueryNode,
-        views: &[(String, Schema, Flow)],
+        views: &[(String, Schema, StreamFlow)],
         window: Option<&WindowKind>,
-    ) -> Result<QueryFlow, Unbounded> {
+    ) -> Result<QueryFlow, UnboundedReason> {
         let _ = (query, views, window);
-        Err(Unbounded {
+        Err(UnboundedReason {
             why: "this engine cannot run streams".to_owned(),
             help: "write `stream=false` in the source".to_owned(),
         })
@@ -285,7 +286,12 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
 
     /// The normal form of an expression over one row of `input`, whichever columns are nullable. `None` when the expression has errors or
     /// is not deterministic.
-    fn canonical_expr(&self, sql: &str, input: &Schema, bindings: &Bindings) -> Option<Canonical> {
+    fn canonical_expr(
+        &self,
+        sql: &str,
+        input: &Schema,
+        bindings: &SqlBindings,
+    ) -> Option<CanonicalSql> {
         self.canonical_expr_as(sql, input, &BTreeMap::new(), bindings)
     }
 
@@ -295,8 +301,8 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         sql: &str,
         input: &Schema,
         called: &BTreeMap<String, String>,
-        bindings: &Bindings,
-    ) -> Option<Canonical> {
+        bindings: &SqlBindings,
+    ) -> Option<CanonicalSql> {
         let _ = (sql, input, called, bindings);
         None
     }
@@ -306,8 +312,8 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
-    ) -> Option<Canonical> {
+        bindings: &SqlBindings,
+    ) -> Option<CanonicalSql> {
         let _ = (sql, views, bindings);
         None
     }
@@ -318,7 +324,7 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Option<String> {
         let _ = (sql, views, bindings);
         None

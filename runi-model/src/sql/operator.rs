@@ -48,7 +48,7 @@ impl Influence {
 
 /// A kind of operator, as the privacy proof distinguishes them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Operator {
+pub enum OperatorKind {
     Computation,
     Aggregate,
     Branch,
@@ -58,7 +58,7 @@ pub enum Operator {
     Choice,
 }
 
-impl Operator {
+impl OperatorKind {
     pub const ALL: [Self; 7] = [
         Self::Computation,
         Self::Aggregate,

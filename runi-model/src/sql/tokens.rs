@@ -1,7 +1,7 @@
 //! Compares SQL texts by their tokens.
 //!
 //! The comparison ignores layout, comments, the case of reserved words, `!=` for `<>`, and parentheses around the whole text. It needs no
-//! engine and is tried first; if it finds a difference, the texts are compared by [`super::Canonical`].
+//! engine and is tried first; if it finds a difference, the texts are compared by [`super::CanonicalSql`].
 
 use super::lexer::{Lexeme, next_lexeme};
 use std::borrow::Cow;

@@ -1,13 +1,13 @@
 //! Copies the sources and steps that lead to tables of the catalog into the text of a new scenario.
 
-use crate::catalog::{Catalog, CatalogTable, ancestors, source_contract, view};
-use crate::error::Error;
+use crate::catalog::{CatalogTable, ReplCatalog, ancestors, source_contract, view};
+use crate::error::ReplError;
 use runi_lang::ast::{ArgValue, FeatureFile, ScenarioDef, SinkTag, StepUse, TagArg};
 use runi_lang::syntax::write;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::Contract;
 use runi_model::diagnostic::TextRange;
-use runi_model::ir::{Node, NodeKind, Pipeline};
+use runi_model::ir::{NodeKind, Pipeline, PipelineNode};
 use runi_model::name::slug;
 use runi_model::sql::readable_name;
 
@@ -148,12 +148,12 @@ impl ScenarioParts {
         &mut self,
         name: &str,
         entry: &CatalogTable,
-        catalog: &Catalog,
+        catalog: &ReplCatalog,
         origin: &Workspace,
         prefix: &str,
-    ) -> Result<(), Error> {
+    ) -> Result<(), ReplError> {
         let changed = || {
-            Error::new(format!(
+            ReplError::new(format!(
                 "the scenario of `{name}` has changed since the shell has started"
             ))
             .help("start the shell again")
@@ -275,7 +275,7 @@ impl ScenarioParts {
         }
     }
 
-    fn add_view(&mut self, is_source: bool, name: &str, text: String) -> Result<(), Error> {
+    fn add_view(&mut self, is_source: bool, name: &str, text: String) -> Result<(), ReplError> {
         match self
             .sources
             .iter()
@@ -286,7 +286,7 @@ impl ScenarioParts {
             Some(_) => {
                 let help =
                     "read the output of one of the scenarios instead; `:tables` lists the outputs";
-                return Err(Error::new(format!(
+                return Err(ReplError::new(format!(
                     "two scenarios lead to this table, and each has its own `{name}`"
                 ))
                 .help(help));
@@ -300,7 +300,7 @@ impl ScenarioParts {
     /// A step that names its input and its domain, because it gets other neighbours.
     fn step(
         step: &StepUse,
-        (pipeline, node): (&Pipeline, &Node),
+        (pipeline, node): (&Pipeline, &PipelineNode),
         (file, scenario): (&FeatureFile, &ScenarioDef),
         text: &str,
     ) -> String {

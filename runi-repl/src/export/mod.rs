@@ -6,20 +6,20 @@ mod copies;
 mod overlay;
 
 use crate::chain::{ChainPlan, ChainStep, StepChain, engine, pruned};
-use crate::error::Error;
+use crate::error::ReplError;
 use crate::rows::{self, RowRequest, StopCondition};
 use crate::select::{SelectBuilder, SelectOrder};
-use crate::session::{Note, Output, ReplReply, Session, invalid};
+use crate::session::{ReplOutput, ReplReply, ReplSession, ReplyNote, invalid};
 use copies::ScenarioParts;
 use overlay::ExportOverlay;
 use runi_engine::EngineError;
 use runi_engine::run::RunOptions;
-use runi_io::Blame;
+use runi_io::ErrorCategory;
 use runi_lang::syntax::{FileKind, fmt, write};
-use runi_lang::workspace::manifest::Manifest;
+use runi_lang::workspace::manifest::WorkspaceManifest;
 use runi_lang::workspace::{Environment, FileTree, MemoryTree, WorkingCopy, Workspace};
 use runi_model::contract::{Contract, Field, Mask};
-use runi_model::ir::{Node, Pipeline};
+use runi_model::ir::{Pipeline, PipelineNode};
 use runi_model::name::{MANIFEST, slug};
 use runi_model::record::RunRecord;
 use runi_model::text::{plural, quoted};
@@ -31,24 +31,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// What an export needs from the command that has started the session.
-pub trait Host {
+pub trait ExportHost {
     /// The directory of the workspace that gets the files. It need not have a `Runi.toml` yet.
     ///
     /// # Errors
     /// When the directory cannot be used.
-    fn root(&self) -> Result<PathBuf, Error>;
+    fn root(&self) -> Result<PathBuf, ReplError>;
 
     /// If the session reads data without a workspace, the path and the text of each file of a workspace in `root` that reads this data.
     ///
     /// # Errors
     /// When the data cannot be read.
-    fn inferred(&self, root: &Path) -> Result<Option<Vec<(String, String)>>, Error>;
+    fn inferred(&self, root: &Path) -> Result<Option<Vec<(String, String)>>, ReplError>;
 
     /// Opens a workspace in the environment of the session.
     ///
     /// # Errors
     /// As [`Workspace::with_tree`].
-    fn open(&self, tree: Arc<dyn FileTree>) -> Result<Workspace, Error>;
+    fn open(&self, tree: Arc<dyn FileTree>) -> Result<Workspace, ReplError>;
 
     fn options(&self, workspace: &Workspace, root: &Path) -> RunOptions;
 }
@@ -63,14 +63,14 @@ struct ExportNames {
 }
 
 impl ExportNames {
-    fn new(name: &str) -> Result<Self, Error> {
+    fn new(name: &str) -> Result<Self, ReplError> {
         let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic())
             && name
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || "_- ".contains(c));
         if !is_plain || name.len() > 80 {
             return Err(
-                Error::new("`:export` needs a name of letters, digits and `-`")
+                ReplError::new("`:export` needs a name of letters, digits and `-`")
                     .at(name)
                     .help("write `:export large-trades`"),
             );
@@ -89,19 +89,19 @@ impl ExportNames {
     }
 }
 
-impl Session {
+impl ReplSession {
     pub(crate) fn export(
         &self,
         name: &str,
-        host: &dyn Host,
+        host: &dyn ExportHost,
         stop: StopCondition<'_>,
-    ) -> Result<ReplReply, Error> {
+    ) -> Result<ReplReply, ReplError> {
         let (names, catalog) = (ExportNames::new(name)?, &self.chain.catalog);
         let select = &self.current()?.0;
         let (chain, plan) = self.chain_ending_in(select, &names)?;
         if catalog.has_borrowed_labels {
             let help = "start `runi repl` without a file, and use the tables of the workspace";
-            return Err(Error::new("the workspace labels columns of this file, and a guessed contract would lose the labels").help(help));
+            return Err(ReplError::new("the workspace labels columns of this file, and a guessed contract would lose the labels").help(help));
         }
 
         let root = host.root()?;
@@ -117,7 +117,7 @@ impl Session {
 
         let (tables, steps) = chain.leading_to(&plan.node.name);
         if tables.is_empty() {
-            return Err(Error::new(
+            return Err(ReplError::new(
                 "a scenario needs a source, but this result reads no table",
             ));
         }
@@ -175,7 +175,7 @@ impl Session {
         write_new(&root, &files)?;
         let written = plural(files.len() as u64, "file");
         let rows = plural(count as u64, "row");
-        let mut notes = vec![Note::Info(format!(
+        let mut notes = vec![ReplyNote::Info(format!(
             "exported {written} in `{}`; the scenario gives the same {rows}",
             root.display()
         ))];
@@ -183,10 +183,13 @@ impl Session {
         notes.extend(invalid(&record));
         notes.extend(target.gitignore_note());
         notes.extend(caveats(&plan, select, &origin, &copies, &contract_path));
-        notes.push(Note::Help(format!("run `runi run {}`", slug(&names.title))));
+        notes.push(ReplyNote::Help(format!(
+            "run `runi run {}`",
+            slug(&names.title)
+        )));
 
         Ok(ReplReply {
-            output: Output::Text(files.keys().flat_map(|path| [path, "\n"]).collect()),
+            output: ReplOutput::Text(files.keys().flat_map(|path| [path, "\n"]).collect()),
             notes,
         })
     }
@@ -196,7 +199,7 @@ impl Session {
         &self,
         select: &SelectBuilder,
         names: &ExportNames,
-    ) -> Result<(StepChain, ChainPlan), Error> {
+    ) -> Result<(StepChain, ChainPlan), ReplError> {
         let mut chain = self.chain.clone();
         let plan =
             match chain.steps.iter().any(|step| step.name == select.from) && !select.is_changed {
@@ -219,7 +222,7 @@ impl Session {
         mut exported: Pipeline,
         options: &RunOptions,
         stop: StopCondition<'_>,
-    ) -> Result<(usize, RunRecord), Error> {
+    ) -> Result<(usize, RunRecord), ReplError> {
         let catalog = &self.chain.catalog;
         let mut intervals = catalog.pipelines.iter().filter(|pipeline| {
             pipeline.interval == exported.interval && exported.interval.is_some()
@@ -234,7 +237,7 @@ impl Session {
             .sinks
             .first()
             .map(|sink| sink.input)
-            .ok_or_else(|| Error::new("the scenario has no sink"))?;
+            .ok_or_else(|| ReplError::new("the scenario has no sink"))?;
         let mut theirs = pruned(&exported, last, catalog)?;
         theirs
             .node
@@ -247,7 +250,7 @@ impl Session {
             != (theirs.count, theirs.digest, &theirs.rows.table.columns)
         {
             let help = "the data may have changed, or the lines use a function such as `now()` or `random()`";
-            return Err(Error::new(format!(
+            return Err(ReplError::new(format!(
                 "the scenario gives other rows than the session ({} and {})",
                 theirs.count, ours.count
             ))
@@ -279,10 +282,10 @@ impl ExportTarget<'_> {
         &self,
         name: &str,
         names: &ExportNames,
-        manifest: &Manifest,
+        manifest: &WorkspaceManifest,
         copies: &ScenarioParts,
         steps: &[&ChainStep],
-    ) -> Result<(ExportFiles, String), Error> {
+    ) -> Result<(ExportFiles, String), ReplError> {
         let contracts = directory(&manifest.contracts, ".contract")?;
         let feature_path = format!(
             "{}{}.dsl",
@@ -310,7 +313,7 @@ impl ExportTarget<'_> {
         let contract_path = format!("{contracts}{}.contract", names.file);
         if shared.contains_key(&contract_path) {
             return Err(
-                Error::new(format!("a source has the name `{}`", names.file))
+                ReplError::new(format!("a source has the name `{}`", names.file))
                     .at(name)
                     .help("choose another name"),
             );
@@ -328,7 +331,7 @@ impl ExportTarget<'_> {
             .find(|path| exists(self.root, path))
         {
             return Err(
-                Error::new(format!("`{path}` exists, so nothing was written"))
+                ReplError::new(format!("`{path}` exists, so nothing was written"))
                     .at(name)
                     .help("choose another name"),
             );
@@ -338,7 +341,7 @@ impl ExportTarget<'_> {
     }
 
     /// Explains a failed verification, with the settings that the workspace may be missing.
-    fn explain(&self, error: Error) -> Error {
+    fn explain(&self, error: ReplError) -> ReplError {
         let settings = &self.settings;
         let all = self
             .inferred
@@ -350,12 +353,12 @@ impl ExportTarget<'_> {
                 .and_then(|text| text.get(text.find("\n[env.")?..))
                 .unwrap_or_default()
         );
-        let error = Error {
+        let error = ReplError {
             message: format!("nothing was written: {}", error.message),
             culprit: None,
             ..error
         };
-        match self.is_new || needed.is_empty() || error.blame == Blame::Interrupted {
+        match self.is_new || needed.is_empty() || error.category == ErrorCategory::Interrupted {
             true => error,
             false => error.help(format!(
                 "if `{MANIFEST}` lacks these lines, add them and export again:\n{needed}"
@@ -364,7 +367,7 @@ impl ExportTarget<'_> {
     }
 
     /// Advice for a new workspace in which git would track the outputs.
-    fn gitignore_note(&self) -> Option<Note> {
+    fn gitignore_note(&self) -> Option<ReplyNote> {
         let ignores_output = |text: String| {
             text.lines()
                 .any(|line| line.trim().trim_matches('/') == "out")
@@ -372,7 +375,9 @@ impl ExportTarget<'_> {
         let path = self.root.join(".gitignore");
         let is_tracked = self.is_new && !std::fs::read_to_string(path).is_ok_and(ignores_output);
         is_tracked.then(|| {
-            Note::Help("add `out/` to `.gitignore`, so that the rows are not committed".to_owned())
+            ReplyNote::Help(
+                "add `out/` to `.gitignore`, so that the rows are not committed".to_owned(),
+            )
         })
     }
 }
@@ -397,16 +402,16 @@ fn caveats(
     origin: &Workspace,
     copies: &ScenarioParts,
     contract_path: &str,
-) -> Vec<Note> {
+) -> Vec<ReplyNote> {
     let mut notes = Vec::new();
     if !plan.node.sensitive.is_empty() {
         let masked = quoted(&plan.node.sensitive);
-        notes.push(Note::Info(format!(
+        notes.push(ReplyNote::Info(format!(
             "the sink masks {masked}; `{contract_path}` can choose other masks"
         )));
     }
     if select.limit.is_some() && select.order == SelectOrder::None {
-        notes.push(Note::Warning(
+        notes.push(ReplyNote::Warning(
             "on several cores, a run can take other rows; `sort` prevents this".to_owned(),
         ));
     }
@@ -418,7 +423,7 @@ fn caveats(
         .filter(|other| other.name != origin.environment().name);
     for Environment { name, .. } in others.filter(|other| !settings(other, &copies, "").is_empty())
     {
-        notes.push(Note::Warning(format!(
+        notes.push(ReplyNote::Warning(format!(
             "`[env.{name}]` has other locations for these tables, which the new scenario does not get"
         )));
     }
@@ -427,10 +432,10 @@ fn caveats(
 }
 
 /// The first directory in `[paths]`, with a `/` unless it is the workspace itself.
-fn directory(paths: &[String], extension: &str) -> Result<String, Error> {
+fn directory(paths: &[String], extension: &str) -> Result<String, ReplError> {
     let found = paths.iter().find(|path| !path.ends_with(extension));
     let found = found.ok_or_else(|| {
-        Error::new(format!(
+        ReplError::new(format!(
             "`[paths]` in `{MANIFEST}` has no directory for `{extension}` files"
         ))
     })?;
@@ -520,10 +525,10 @@ fn feature(names: &ExportNames, copies: &ScenarioParts, steps: &[&ChainStep]) ->
 /// The contract of the result. Sensitive texts get the mask `texts`, and other sensitive columns become null.
 fn contract(
     names: &ExportNames,
-    node: &Node,
+    node: &PipelineNode,
     texts: Mask,
     copies: &ScenarioParts,
-) -> Result<String, Error> {
+) -> Result<String, ReplError> {
     let mut contract = Contract::new(&names.contract);
     for column in &node.schema.columns {
         let mut field = Field::new(&column.name, column.ty.clone());
@@ -542,7 +547,7 @@ fn contract(
         .chain(copies.contracts.iter().cloned())
         .collect();
     write::file(&all).map_err(|error| {
-        Error::new(error.to_string()).help("cast this column, or give it another name")
+        ReplError::new(error.to_string()).help("cast this column, or give it another name")
     })
 }
 
@@ -551,13 +556,13 @@ fn compile(
     mut workspace: Workspace,
     slug: &str,
     files: &ExportFiles,
-) -> Result<(Workspace, Pipeline), Error> {
+) -> Result<(Workspace, Pipeline), ReplError> {
     let report = workspace.check(engine)?;
     let runnable = workspace
         .runnable(&*engine(), &report, &[slug.to_owned()], true)
-        .map_err(|error| Error::new(error.to_string()))?;
+        .map_err(|error| ReplError::new(error.to_string()))?;
     if let Some(error) = runnable.errors.first() {
-        return Err(Error::of_compiler(error, ""));
+        return Err(ReplError::of_compiler(error, ""));
     }
     let pipeline = runnable
         .pipelines
@@ -566,13 +571,13 @@ fn compile(
     Ok((
         workspace,
         pipeline.ok_or_else(|| {
-            Error::new("the workspace does not read the new feature; look at `[paths]`")
+            ReplError::new("the workspace does not read the new feature; look at `[paths]`")
         })?,
     ))
 }
 
 /// Writes all files, or none of them.
-fn write_new(root: &Path, files: &ExportFiles) -> Result<(), Error> {
+fn write_new(root: &Path, files: &ExportFiles) -> Result<(), ReplError> {
     let mut written = Vec::new();
     for (name, text) in files {
         let mut write = || {

@@ -1,6 +1,6 @@
 //! A directory with files that are not written yet.
 
-use runi_lang::workspace::files::{Entry, Scope, Stat};
+use runi_lang::workspace::files::{FileEntry, FileStat, WorkspaceScope};
 use runi_lang::workspace::{FileTree, MemoryTree, WorkingCopy};
 use std::io;
 
@@ -12,7 +12,7 @@ pub(super) struct ExportOverlay {
 }
 
 impl FileTree for ExportOverlay {
-    fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
+    fn list(&self, scope: &WorkspaceScope) -> io::Result<Vec<FileEntry>> {
         let mut entries = [self.disk.list(scope)?, self.new.list(scope)?].concat();
         entries.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(entries)
@@ -22,7 +22,7 @@ impl FileTree for ExportOverlay {
         self.new.read(path).or_else(|_| self.disk.read(path))
     }
 
-    fn stat(&self, path: &str) -> Option<Stat> {
+    fn stat(&self, path: &str) -> Option<FileStat> {
         self.new.stat(path).or_else(|| self.disk.stat(path))
     }
 

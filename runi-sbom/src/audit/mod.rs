@@ -11,10 +11,10 @@ pub use vex::VexExceptions;
 use crate::artifact::Artifact;
 use crate::error::ArtifactError;
 use crate::{ArtifactTree, ContentsError};
-use runi_lang::workspace::lock::{self, Lock};
-use runi_lang::workspace::manifest::{self, Manifest, Policy};
+use runi_lang::workspace::lock::{self, PackageLock};
+use runi_lang::workspace::manifest::{self, TrustSettings, WorkspaceManifest};
 use runi_lang::workspace::{FileTree, Workspace};
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::security as problems;
 use runi_model::scalar::Date;
 use runi_model::sql::SqlEngine;
@@ -28,7 +28,7 @@ pub struct SecurityAudit<'a> {
     /// `None` if there is no database of vulnerabilities.
     pub advisories: Option<&'a AdvisoryDatabase>,
     pub exceptions: &'a VexExceptions,
-    pub policy: &'a Policy,
+    pub policy: &'a TrustSettings,
     pub today: Date,
     /// The maximum age of the newest advisory in days.
     pub max_age: u32,
@@ -165,7 +165,7 @@ impl SecurityAudit<'_> {
                     .extend(self.settings(&manifest::read(&path, &text).manifest));
             }
             if path == lock::FILE {
-                let packages = Lock::read(Some(&text)).unwrap_or_default().packages;
+                let packages = PackageLock::read(Some(&text)).unwrap_or_default().packages;
                 let unsigned = packages
                     .into_iter()
                     .filter(|package| !package.signed || !package.is_artifact());
@@ -236,9 +236,9 @@ impl SecurityAudit<'_> {
     }
 
     /// Problems in `Runi.toml`.
-    fn settings(&self, manifest: &Manifest) -> Vec<Diagnostic> {
+    fn settings(&self, manifest: &WorkspaceManifest) -> Vec<Diagnostic> {
         let mut found = Vec::new();
-        let place = || Place::file(manifest::FILE);
+        let place = || DiagnosticSpan::file(manifest::FILE);
         for (name, source) in &manifest.packages {
             if !source.is_fixed() {
                 found.push(problems::moving_package(place(), name, &source.to_string()));

@@ -1,7 +1,7 @@
 //! Detects secrets by their token format, or by the name that they are assigned to.
 
 use regex::Regex;
-use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange, TextSize};
 use runi_model::diagnostics::security::plain_secret;
 use runi_model::name::MANIFEST;
 use std::sync::LazyLock;
@@ -72,7 +72,7 @@ fn assigned<'t>(path: &str, text: &'t str) -> impl Iterator<Item = regex::Match<
 pub(super) fn find(path: &str, text: &str) -> Vec<Diagnostic> {
     let place = |start: usize, end: usize| {
         let size = |at: usize| TextSize::try_from(at).unwrap_or_default();
-        Place::range(path, TextRange::new(size(start), size(end)))
+        DiagnosticSpan::range(path, TextRange::new(size(start), size(end)))
     };
     let found = PATTERNS
         .iter()
@@ -96,10 +96,7 @@ pub(super) fn find(path: &str, text: &str) -> Vec<Diagnostic> {
 
 /// Redacts each finding with the same number of `*`.
 pub(super) fn hide(text: &mut String, found: &[Diagnostic]) {
-    for range in found
-        .iter()
-        .filter_map(|finding| finding.place.text_range())
-    {
+    for range in found.iter().filter_map(|finding| finding.span.text_range()) {
         let range = usize::from(range.start())..usize::from(range.end());
         // Two forms can overlap.
         let stars = "*".repeat(range.len());

@@ -6,10 +6,10 @@ pub(crate) mod spdx;
 
 use crate::oci::Descriptor;
 use runi_lang::workspace::Workspace;
-use runi_lang::workspace::plugin::Installed;
-use runi_model::contract::{Classification, Contract, Owner};
+use runi_lang::workspace::plugin::InstalledPlugin;
+use runi_model::contract::{Classification, Contract, ContractOwner};
 use runi_model::ir::{
-    ContractBinding, Location, NodeKind, PLUGIN, Pipeline, Plugin, Program, Route,
+    ContractBinding, DataLocation, NodeKind, PLUGIN, Pipeline, Plugin, PluginProgram, RowRoute,
 };
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,7 @@ pub(crate) struct SbomComponent {
     pub license: String,
     /// In hex digits; empty if it is not known.
     pub sha256: String,
-    pub owner: Option<Owner>,
+    pub owner: Option<ContractOwner>,
     pub classification: Option<Classification>,
     /// The sensitive fields and what they are, such as `email: pii(email)`.
     pub sensitive: Vec<String>,
@@ -227,7 +227,7 @@ impl SbomInventory {
         }
     }
 
-    fn add_plugin(&mut self, installed: &Installed) {
+    fn add_plugin(&mut self, installed: &InstalledPlugin) {
         let plugin = &installed.plugin;
         let mut found = SbomComponent::new(ComponentKind::Plugin, plugin_id(plugin), &plugin.name);
         found.version = installed.version.clone().unwrap_or_default();
@@ -238,7 +238,7 @@ impl SbomInventory {
             .unwrap_or_default();
 
         let program = match &plugin.program {
-            Program::Component(file) => {
+            PluginProgram::Component(file) => {
                 found.sha256 = plugin
                     .files
                     .0
@@ -247,7 +247,7 @@ impl SbomInventory {
                     .unwrap_or_default();
                 ("runi:component", file.clone())
             }
-            Program::Command(command) => ("runi:command", command.join(" ")),
+            PluginProgram::Command(command) => ("runi:command", command.join(" ")),
         };
         found.properties = vec![
             ("runi:directory", installed.path.clone()),
@@ -268,7 +268,7 @@ impl SbomInventory {
         self.components.push(found);
     }
 
-    fn add_connectors(&mut self, dataset: &str, location: &Location) {
+    fn add_connectors(&mut self, dataset: &str, location: &DataLocation) {
         for name in [location.format.name(), location.scheme().unwrap_or("file")]
             .into_iter()
             .filter(|name| *name != PLUGIN)
@@ -319,7 +319,7 @@ impl SbomInventory {
         pipeline: &Pipeline,
         datasets: &mut BTreeMap<String, SbomComponent>,
     ) {
-        let mut add = |inventory: &mut Self, location: &Location, contracts: &[&Contract]| {
+        let mut add = |inventory: &mut Self, location: &DataLocation, contracts: &[&Contract]| {
             let id = format!("dataset:{}", location.path);
             let found = datasets.entry(id.clone()).or_insert_with(|| {
                 let mut found =
@@ -361,7 +361,7 @@ impl SbomInventory {
                 .collect();
             // The quarantine has no contract of its own. It gets the rows that break any of the
             // others.
-            if sink.route == Route::Invalid {
+            if sink.route == RowRoute::Invalid {
                 contracts.extend(all_contracts(pipeline));
             }
             let written = add(self, &sink.location, &contracts);

@@ -1,7 +1,7 @@
 //! `array_agg` and `string_agg` without three faults of DataFusion.
 //!
 //! - It reverses the rows of a window if another window has the opposite order, but these functions return the rows in their order.
-//! - It refuses two `string_agg` with different orders. Both functions can sort their values themselves.
+//! - It rejects two `string_agg` with different orders. Both functions can sort their values themselves.
 //! - It counts the memory of collected values without their texts.
 
 use crate::forward::forward;
@@ -21,15 +21,15 @@ use std::sync::Arc;
 /// The functions that replace those of DataFusion with the same names.
 pub(crate) fn collecting_aggregates() -> [Arc<AggregateUDF>; 2] {
     [array_agg_udaf(), string_agg_udaf()]
-        .map(|inner| Arc::new(AggregateUDF::new_from_impl(Collected { inner })))
+        .map(|inner| Arc::new(AggregateUDF::new_from_impl(CollectingAggregate { inner })))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Collected {
+struct CollectingAggregate {
     inner: Arc<AggregateUDF>,
 }
 
-impl AggregateUDFImpl for Collected {
+impl AggregateUDFImpl for CollectingAggregate {
     forward! {
         to self.inner;
         fn name(&self) -> &str;
@@ -58,7 +58,7 @@ impl AggregateUDFImpl for Collected {
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(Counted {
+        Ok(Box::new(SizeCountingAccumulator {
             inner: self.inner.accumulator(args)?,
             bytes: 0,
         }))
@@ -81,13 +81,13 @@ fn bytes(values: &[ArrayRef]) -> usize {
 }
 
 #[derive(Debug)]
-struct Counted {
+struct SizeCountingAccumulator {
     inner: Box<dyn Accumulator>,
     /// The size of all collected values.
     bytes: usize,
 }
 
-impl Accumulator for Counted {
+impl Accumulator for SizeCountingAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.bytes += bytes(values);
         self.inner.update_batch(values)

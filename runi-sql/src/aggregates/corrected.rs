@@ -1,12 +1,12 @@
 //! Aggregates of DataFusion with other accumulators where its own are wrong or missing.
 //!
 //! - Many aggregates cannot forget the rows that leave a moving frame, and floats do not forget them completely (see `moving_frames`).
-//! - Some ignore or refuse `distinct` (see `distinct_rows`).
+//! - Some ignore or reject `distinct` (see `distinct_rows`).
 //! - `percentile_cont` interpolates with six digits (see `percentiles`).
 //! - With `group by`, `corr` adds up squares, so the result for large values is noise. Without, it does not.
 
 use super::distinct_rows::DistinctRows;
-use super::moving_frames::Frame;
+use super::moving_frames::MovingFrame;
 use super::percentiles::Percentile;
 use crate::forward::forward;
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Schema};
@@ -26,7 +26,7 @@ use std::sync::Arc;
 /// Aggregates whose own accumulators are right.
 const RIGHT: [&str; 4] = ["count", "min", "max", "grouping"];
 
-/// Aggregates whose state consists of sums of their arguments, and which ignore `distinct` or refuse it.
+/// Aggregates whose state consists of sums of their arguments, and which ignore `distinct` or reject it.
 const OF_SUMS: [&str; 14] = [
     "corr",
     "covar_pop",
@@ -44,7 +44,7 @@ const OF_SUMS: [&str; 14] = [
     "stddev_pop",
 ];
 
-/// Further aggregates that refuse `distinct`, or whose accumulator for it is wrong.
+/// Further aggregates that reject `distinct`, or whose accumulator for it is wrong.
 const WITHOUT_DISTINCT: [&str; 4] = [
     "approx_median",
     "approx_percentile_cont",
@@ -62,16 +62,18 @@ pub(crate) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
     if RIGHT.contains(&function.name()) {
         function
     } else {
-        Arc::new(AggregateUDF::new_from_impl(Corrected { inner: function }))
+        Arc::new(AggregateUDF::new_from_impl(CorrectedAggregate {
+            inner: function,
+        }))
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Corrected {
+struct CorrectedAggregate {
     inner: Arc<AggregateUDF>,
 }
 
-impl Corrected {
+impl CorrectedAggregate {
     fn needs_distinct_rows(&self, is_distinct: bool) -> bool {
         is_distinct
             && OF_SUMS
@@ -90,7 +92,7 @@ fn adds_floats(function: &AggregateUDF, args: &AccumulatorArgs<'_>) -> bool {
         || args.return_type().is_floating() && function.name() != "avg"
 }
 
-impl AggregateUDFImpl for Corrected {
+impl AggregateUDFImpl for CorrectedAggregate {
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
         if self.needs_distinct_rows(args.is_distinct) {
             let types = args
@@ -107,7 +109,7 @@ impl AggregateUDFImpl for Corrected {
             )));
         }
         if self.inner.name() == "percentile_cont" && args.return_type().is_floating() {
-            let call = Call::new(Arc::clone(&self.inner), args);
+            let call = AccumulatorFactory::new(Arc::clone(&self.inner), args);
             // Checks the arguments.
             call.accumulator()?;
             return Ok(Box::new(Percentile::new(&call.args())?));
@@ -120,14 +122,15 @@ impl AggregateUDFImpl for Corrected {
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn Accumulator>> {
         let adds_floats = adds_floats(&self.inner, &args);
-        let call = Call::new(Arc::new(AggregateUDF::new_from_impl(self.clone())), args);
+        let call =
+            AccumulatorFactory::new(Arc::new(AggregateUDF::new_from_impl(self.clone())), args);
         if !adds_floats
             && let Ok(sliding) = self.inner.create_sliding_accumulator(call.args())
             && sliding.supports_retract_batch()
         {
             return Ok(sliding);
         }
-        Ok(Box::new(Frame::new(call)?))
+        Ok(Box::new(MovingFrame::new(call)?))
     }
 
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
@@ -196,7 +199,7 @@ impl AggregateUDFImpl for Corrected {
 
 /// An aggregate with its arguments. It can create any number of accumulators.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct AccumulatorFactory {
     function: Arc<AggregateUDF>,
     return_field: FieldRef,
     schema: Schema,
@@ -209,7 +212,7 @@ pub(super) struct Call {
     expr_fields: Vec<FieldRef>,
 }
 
-impl Call {
+impl AccumulatorFactory {
     fn new(function: Arc<AggregateUDF>, args: AccumulatorArgs<'_>) -> Self {
         Self {
             function,

@@ -1,12 +1,12 @@
 //! The rows of a moving frame, as in `over (order by day rows between 2 preceding and current row)`.
 //!
 //! DataFusion adds the rows that enter the frame, and subtracts those that leave it. For floats, this leaves rounding errors, and an infinity
-//! stays forever. Other aggregates, such as `bool_or`, cannot subtract. So a [`Frame`] keeps its rows, and aggregates them again for each row.
+//! stays forever. Other aggregates, such as `bool_or`, cannot subtract. So a [`MovingFrame`] keeps its rows, and aggregates them again for each row.
 //!
 //! For long frames, this would take too long. So a long frame also keeps the totals of its last row, its last two rows, and so on. When rows
 //! leave at the start, one of these is the total of the others. Rows that enter later have a total of their own.
 
-use super::corrected::Call;
+use super::corrected::AccumulatorFactory;
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::concat;
 use datafusion::common::{Result, ScalarValue, not_impl_err};
@@ -21,26 +21,26 @@ const SHORT: usize = 256;
 const TOTALS: usize = 1024;
 
 #[derive(Debug)]
-pub(super) struct Frame {
-    call: Call,
-    rows: Rows,
-    totals: Option<Totals>,
+pub(super) struct MovingFrame {
+    call: AccumulatorFactory,
+    rows: FrameRows,
+    totals: Option<SuffixStates>,
 }
 
-impl Frame {
+impl MovingFrame {
     /// # Errors
     /// When the aggregate does not exist for these arguments.
-    pub(super) fn new(call: Call) -> Result<Self> {
+    pub(super) fn new(call: AccumulatorFactory) -> Result<Self> {
         call.accumulator()?;
         Ok(Self {
             call,
-            rows: Rows::default(),
+            rows: FrameRows::default(),
             totals: None,
         })
     }
 }
 
-impl Accumulator for Frame {
+impl Accumulator for MovingFrame {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         if let Some(totals) = &mut self.totals {
             totals.new_rows.update_batch(values)?;
@@ -63,7 +63,7 @@ impl Accumulator for Frame {
         if self.rows.count() > SHORT && self.call.has_small_state() {
             let totals = match self.totals.take() {
                 Some(totals) => totals,
-                None => Totals::new(&self.call, &self.rows)?,
+                None => SuffixStates::new(&self.call, &self.rows)?,
             };
             return self.totals.insert(totals).evaluate(&self.call);
         }
@@ -106,11 +106,11 @@ fn count(values: &[ArrayRef]) -> usize {
 
 /// The arguments of all rows in the frame. Each part is longer than the next, so there are few.
 #[derive(Debug, Default)]
-struct Rows {
+struct FrameRows {
     parts: VecDeque<Vec<ArrayRef>>,
 }
 
-impl Rows {
+impl FrameRows {
     fn count(&self) -> usize {
         self.parts.iter().map(|part| count(part)).sum()
     }
@@ -157,15 +157,15 @@ fn joined(before: &ArrayRef, last: &ArrayRef) -> Result<ArrayRef> {
 }
 
 #[derive(Debug)]
-struct Totals {
+struct SuffixStates {
     /// The states of the last row, the last two rows, and so on. The last state is that of all rows that have not left the frame.
     old_rows: Vec<Vec<ArrayRef>>,
     /// The rows that entered the frame after the others.
     new_rows: Box<dyn Accumulator>,
 }
 
-impl Totals {
-    fn new(call: &Call, rows: &Rows) -> Result<Self> {
+impl SuffixStates {
+    fn new(call: &AccumulatorFactory, rows: &FrameRows) -> Result<Self> {
         let (mut total, mut old_rows, mut states) = (call.accumulator()?, Vec::new(), Vec::new());
         for part in rows.parts.iter().rev() {
             for row in (0..count(part)).rev() {
@@ -200,7 +200,7 @@ impl Totals {
         false
     }
 
-    fn evaluate(&mut self, call: &Call) -> Result<ScalarValue> {
+    fn evaluate(&mut self, call: &AccumulatorFactory) -> Result<ScalarValue> {
         let mut all = call.accumulator()?;
         if let Some(last) = self.old_rows.last() {
             all.merge_batch(

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// The functions that replace those of DataFusion with the same names.
 pub(crate) fn exact_aggregates() -> [Arc<AggregateUDF>; 2] {
-    [sum_udaf(), avg_udaf()].map(|inner| Arc::new(AggregateUDF::new_from_impl(Exact { inner })))
+    [sum_udaf(), avg_udaf()].map(|inner| Arc::new(AggregateUDF::new_from_impl(ExactSum { inner })))
 }
 
 /// The type in which the values of a column are added, or `None` if DataFusion adds them correctly.
@@ -89,17 +89,17 @@ fn narrow(values: &ArrayRef, ty: &ArrowType) -> Result<ArrayRef> {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Exact {
+struct ExactSum {
     inner: Arc<AggregateUDF>,
 }
 
-impl Exact {
+impl ExactSum {
     /// Calls `create` with arguments for wider values, if they are needed. Also returns the wider type and the type of the result.
     fn with_wider<T>(
         &self,
         args: AccumulatorArgs<'_>,
         create: impl FnOnce(AccumulatorArgs<'_>) -> Result<T>,
-    ) -> Result<(T, Option<Types>)> {
+    ) -> Result<(T, Option<SumTypes>)> {
         let result = args.return_field.data_type().clone();
         let [field] = args.expr_fields else {
             return internal_err!("`{}` takes one argument", self.inner.name());
@@ -123,7 +123,7 @@ impl Exact {
             expr_fields: &fields,
             ..args
         })?;
-        Ok((created, Some(Types { wide, result })))
+        Ok((created, Some(SumTypes { wide, result })))
     }
 
     fn accumulator_from(
@@ -135,7 +135,7 @@ impl Exact {
             return Ok(Box::new(IntervalSum::default()));
         }
         Ok(match self.with_wider(args, create)? {
-            (inner, Some(types)) => Box::new(Wide { inner, types }),
+            (inner, Some(types)) => Box::new(WideAccumulator { inner, types }),
             (inner, None) => inner,
         })
     }
@@ -147,12 +147,12 @@ fn adds_intervals(result: &FieldRef, is_distinct: bool) -> bool {
 
 /// The type in which values are added, and the type of the result.
 #[derive(Debug)]
-struct Types {
+struct SumTypes {
     wide: ArrowType,
     result: ArrowType,
 }
 
-impl Types {
+impl SumTypes {
     fn widen(&self, values: &[ArrayRef]) -> Result<Vec<ArrayRef>> {
         values
             .iter()
@@ -161,7 +161,7 @@ impl Types {
     }
 }
 
-impl AggregateUDFImpl for Exact {
+impl AggregateUDFImpl for ExactSum {
     forward! {
         to self.inner;
         fn name(&self) -> &str;
@@ -238,12 +238,12 @@ impl AggregateUDFImpl for Exact {
 }
 
 #[derive(Debug)]
-struct Wide {
+struct WideAccumulator {
     inner: Box<dyn Accumulator>,
-    types: Types,
+    types: SumTypes,
 }
 
-impl Accumulator for Wide {
+impl Accumulator for WideAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.inner.update_batch(&self.types.widen(values)?)
     }
@@ -278,7 +278,7 @@ impl Accumulator for Wide {
 
 struct WideGroups {
     inner: Box<dyn GroupsAccumulator>,
-    types: Types,
+    types: SumTypes,
 }
 
 impl GroupsAccumulator for WideGroups {

@@ -47,7 +47,7 @@ pub(super) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
 }
 
 fn call_can_fail(function: &ScalarFunction, schema: &DFSchema) -> bool {
-    if let Some(json) = json::Function::of(&function.func) {
+    if let Some(json) = json::JsonOperation::of(&function.func) {
         return json.can_fail(&function.args, |arg| arg.get_type(schema).ok());
     }
 

@@ -1,21 +1,21 @@
-//! Whether a `select` gives the same rows in the batches of a stream as in one batch. Unknown operators are refused.
+//! Whether a `select` gives the same rows in the batches of a stream as in one batch. Unknown operators are rejected.
 
 use crate::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, resolve_query};
 use runi_model::ir::{EventTime, QueryNode, WindowKind};
 use runi_model::schema::Schema;
-use runi_model::sql::{Flow, QueryFlow, Role, Unbounded};
+use runi_model::sql::{QueryFlow, StreamColumnRole, StreamFlow, UnboundedReason};
 use runi_model::types::{DataType, TimeUnit};
 
-/// As [`Flow`], with the roles of the columns by position.
-enum Rows {
+/// As [`StreamFlow`], with the roles of the columns by position.
+enum RelationFlow {
     Table,
-    Stream(Vec<Option<Role>>),
+    Stream(Vec<Option<StreamColumnRole>>),
     /// With the name of the view.
     Partner(String),
 }
 
-struct Analysis<'a> {
-    views: &'a [(String, Schema, Flow)],
+struct FlowAnalysis<'a> {
+    views: &'a [(String, Schema, StreamFlow)],
     window: Option<&'a WindowKind>,
     joined: Vec<(String, EventTime)>,
 }
@@ -23,28 +23,28 @@ struct Analysis<'a> {
 /// See [`SqlEngine::flow`](runi_model::sql::SqlEngine::flow).
 pub(crate) fn flow(
     query: &QueryNode,
-    views: &[(String, Schema, Flow)],
+    views: &[(String, Schema, StreamFlow)],
     window: Option<&WindowKind>,
-) -> Result<QueryFlow, Unbounded> {
+) -> Result<QueryFlow, UnboundedReason> {
     let schemas: Vec<_> = views
         .iter()
         .map(|(name, schema, _)| (name.clone(), schema.clone()))
         .collect();
     let relation = resolve_query(query, &schemas).map_err(|what| {
-        refused(
+        rejected(
             format!("a stream cannot use {what}"),
             "write the rows to a table, and do this in a scenario that reads it",
         )
     })?;
 
-    let mut analysis = Analysis {
+    let mut analysis = FlowAnalysis {
         views,
         window,
         joined: Vec::new(),
     };
     let flow = match analysis.input(&relation)? {
-        None => Flow::Table,
-        Some(roles) => Flow::Stream(
+        None => StreamFlow::Table,
+        Some(roles) => StreamFlow::Stream(
             relation
                 .columns
                 .iter()
@@ -60,19 +60,19 @@ pub(crate) fn flow(
     })
 }
 
-fn refused(why: impl Into<String>, help: impl Into<String>) -> Unbounded {
-    Unbounded {
+fn rejected(why: impl Into<String>, help: impl Into<String>) -> UnboundedReason {
+    UnboundedReason {
         why: why.into(),
         help: help.into(),
     }
 }
 
-fn unjoined(view: &str) -> Unbounded {
+fn unjoined(view: &str) -> UnboundedReason {
     let help = format!(
         "join `{view}` itself with the rows of the window, and limit its time in both directions: `join {view} b on … and b.at between a.at and \
          a.at + interval '10 minutes'`; only the rows of the window may lack a partner"
     );
-    refused(
+    rejected(
         format!("`{view}` is a second stream, and all of its rows would have to be kept"),
         help,
     )
@@ -86,27 +86,30 @@ fn position(scalar: &Scalar) -> Option<usize> {
     }
 }
 
-fn role(roles: &[Option<Role>], scalar: &Scalar) -> Option<Role> {
+fn role(roles: &[Option<StreamColumnRole>], scalar: &Scalar) -> Option<StreamColumnRole> {
     *roles.get(position(scalar)?)?
 }
 
-impl Analysis<'_> {
+impl FlowAnalysis<'_> {
     /// The roles of the columns. `None` for a table.
-    fn input(&mut self, relation: &Relation) -> Result<Option<Vec<Option<Role>>>, Unbounded> {
+    fn input(
+        &mut self,
+        relation: &Relation,
+    ) -> Result<Option<Vec<Option<StreamColumnRole>>>, UnboundedReason> {
         match self.rows(relation)? {
-            Rows::Table => Ok(None),
-            Rows::Stream(roles) => Ok(Some(roles)),
-            Rows::Partner(view) => Err(unjoined(&view)),
+            RelationFlow::Table => Ok(None),
+            RelationFlow::Stream(roles) => Ok(Some(roles)),
+            RelationFlow::Partner(view) => Err(unjoined(&view)),
         }
     }
 
     /// Fails unless these roles tell windows apart. `what` names the operator, and `place` where the columns belong.
     fn bounded(
         &self,
-        roles: impl Iterator<Item = Option<Role>>,
+        roles: impl Iterator<Item = Option<StreamColumnRole>>,
         what: &str,
         place: &str,
-    ) -> Result<(), Unbounded> {
+    ) -> Result<(), UnboundedReason> {
         let help = match self.window {
             Some(window) if window.is_bounded_by(&roles.flatten().collect::<Vec<_>>()) => {
                 return Ok(());
@@ -116,13 +119,13 @@ impl Analysis<'_> {
                 "add `@window(1m, on=COLUMN)` to the scenario, and `window_start` to {place}"
             ),
         };
-        Err(refused(
+        Err(rejected(
             format!("{what} would need all rows of the stream"),
             help,
         ))
     }
 
-    fn rows(&mut self, relation: &Relation) -> Result<Rows, Unbounded> {
+    fn rows(&mut self, relation: &Relation) -> Result<RelationFlow, UnboundedReason> {
         let (input, scalars): (&Relation, Vec<&Scalar>) = match &relation.kind {
             RelationKind::View(name) => {
                 return Ok(
@@ -132,17 +135,17 @@ impl Analysis<'_> {
                         .find(|(view, ..)| view == name)
                         .map(|(.., flow)| flow)
                     {
-                        Some(Flow::Table) => Rows::Table,
-                        Some(Flow::Stream(roles)) => Rows::Stream(
+                        Some(StreamFlow::Table) => RelationFlow::Table,
+                        Some(StreamFlow::Stream(roles)) => RelationFlow::Stream(
                             relation
                                 .columns
                                 .iter()
                                 .map(|(name, _)| roles.get(name).copied())
                                 .collect(),
                         ),
-                        Some(Flow::Partner) => Rows::Partner(name.clone()),
+                        Some(StreamFlow::Partner) => RelationFlow::Partner(name.clone()),
                         None => {
-                            return Err(refused(
+                            return Err(rejected(
                                 format!("a stream cannot use `{name}`"),
                                 "read these rows from a source",
                             ));
@@ -151,7 +154,9 @@ impl Analysis<'_> {
                 );
             }
             RelationKind::Values(rows) => {
-                return self.subqueries(rows.iter().flatten()).map(|()| Rows::Table);
+                return self
+                    .subqueries(rows.iter().flatten())
+                    .map(|()| RelationFlow::Table);
             }
             RelationKind::Alias(input, _) => return self.rows(input),
             RelationKind::Join(..) => return self.join(relation, None),
@@ -174,7 +179,7 @@ impl Analysis<'_> {
 
         self.subqueries(scalars)?;
         let Some(mut roles) = self.input(input)? else {
-            return Ok(Rows::Table);
+            return Ok(RelationFlow::Table);
         };
 
         match &relation.kind {
@@ -207,27 +212,27 @@ impl Analysis<'_> {
             )?,
             RelationKind::Limit(..) => {
                 let help = "keep the first rows of each window: `qualify row_number() over (partition by window_start order by …) <= 10`";
-                return Err(refused("`limit` would need all rows of the stream", help));
+                return Err(rejected("`limit` would need all rows of the stream", help));
             }
             _ => {}
         }
 
         roles.resize(relation.columns.len(), None);
-        Ok(Rows::Stream(roles))
+        Ok(RelationFlow::Stream(roles))
     }
 
-    fn union(&mut self, parts: &[Relation]) -> Result<Rows, Unbounded> {
+    fn union(&mut self, parts: &[Relation]) -> Result<RelationFlow, UnboundedReason> {
         let flows = parts
             .iter()
             .map(|part| self.input(part))
             .collect::<Result<Vec<_>, _>>()?;
         if flows.iter().any(Option::is_some) && flows.iter().any(Option::is_none) {
-            return Err(refused(
+            return Err(rejected(
                 "each batch would add the rows of the table to this `union` again",
                 "write the table in a scenario of its own",
             ));
         }
-        let common = |a: Vec<Option<Role>>, b: Vec<Option<Role>>| {
+        let common = |a: Vec<Option<StreamColumnRole>>, b: Vec<Option<StreamColumnRole>>| {
             a.into_iter()
                 .zip(b)
                 .map(|(a, b)| a.filter(|_| a == b))
@@ -237,11 +242,15 @@ impl Analysis<'_> {
             .into_iter()
             .flatten()
             .reduce(common)
-            .map_or(Rows::Table, Rows::Stream))
+            .map_or(RelationFlow::Table, RelationFlow::Stream))
     }
 
     /// `filter` is the `where` above an inner join.
-    fn join(&mut self, join: &Relation, filter: Option<&Scalar>) -> Result<Rows, Unbounded> {
+    fn join(
+        &mut self,
+        join: &Relation,
+        filter: Option<&Scalar>,
+    ) -> Result<RelationFlow, UnboundedReason> {
         let RelationKind::Join(left, kind, right, on) = &join.kind else {
             return self.rows(join);
         };
@@ -253,8 +262,8 @@ impl Analysis<'_> {
         self.subqueries(conditions.iter().copied())?;
 
         let (width, sides) = (left.columns.len(), [self.rows(left)?, self.rows(right)?]);
-        let of_side = |side: &Rows, width: usize| {
-            if let Rows::Stream(roles) = side {
+        let of_side = |side: &RelationFlow, width: usize| {
+            if let RelationFlow::Stream(roles) = side {
                 roles.clone()
             } else {
                 vec![None; width]
@@ -271,15 +280,17 @@ impl Analysis<'_> {
         let keeps_right = matches!(kind, JoinKind::Right | JoinKind::Full);
 
         match &sides {
-            [Rows::Table, Rows::Table] => return Ok(Rows::Table),
-            [Rows::Stream(_), Rows::Partner(view)] if !keeps_right => {
+            [RelationFlow::Table, RelationFlow::Table] => return Ok(RelationFlow::Table),
+            [RelationFlow::Stream(_), RelationFlow::Partner(view)] if !keeps_right => {
                 self.within_time(view, right, width, &roles, &conditions)?
             }
-            [Rows::Partner(view), Rows::Stream(_)] if !keeps_left => {
+            [RelationFlow::Partner(view), RelationFlow::Stream(_)] if !keeps_left => {
                 self.within_time(view, left, 0, &roles, &conditions)?
             }
-            [Rows::Partner(view), _] | [_, Rows::Partner(view)] => return Err(unjoined(view)),
-            [Rows::Stream(_), Rows::Stream(_)] => {
+            [RelationFlow::Partner(view), _] | [_, RelationFlow::Partner(view)] => {
+                return Err(unjoined(view));
+            }
+            [RelationFlow::Stream(_), RelationFlow::Stream(_)] => {
                 let equal = conditions.iter().map(|condition| match &condition.kind {
                     ScalarKind::Binary(a, operator, b)
                         if operator == "=" || operator == "is not distinct from" =>
@@ -295,12 +306,12 @@ impl Analysis<'_> {
                     "the columns that `on` compares with `=`",
                 )?;
             }
-            [Rows::Stream(_), Rows::Table] if !keeps_right => {}
-            [Rows::Table, Rows::Stream(_)] if !keeps_left => {}
+            [RelationFlow::Stream(_), RelationFlow::Table] if !keeps_right => {}
+            [RelationFlow::Table, RelationFlow::Stream(_)] if !keeps_left => {}
             _ => {
                 let why =
                     "whether a row of the table has a partner depends on all rows of the stream";
-                return Err(refused(
+                return Err(rejected(
                     why,
                     "use a `join`, or a `left join` with the stream on the left",
                 ));
@@ -315,7 +326,7 @@ impl Analysis<'_> {
             .filter(|(at, _)| may_be_null(*at))
             .for_each(|(_, role)| *role = None);
         roles.truncate(join.columns.len());
-        Ok(Rows::Stream(roles))
+        Ok(RelationFlow::Stream(roles))
     }
 
     /// Finds the conditions that limit a time of the second stream in both directions. Its columns start at `first`.
@@ -324,11 +335,11 @@ impl Analysis<'_> {
         view: &str,
         partner: &Relation,
         first: usize,
-        roles: &[Option<Role>],
+        roles: &[Option<StreamColumnRole>],
         conditions: &[&Scalar],
-    ) -> Result<(), Unbounded> {
+    ) -> Result<(), UnboundedReason> {
         if !matches!(self.window, Some(WindowKind::Fixed { .. })) {
-            return Err(refused(
+            return Err(rejected(
                 "sessions cannot be joined with a second stream",
                 "use a tumbling or a sliding window",
             ));
@@ -344,7 +355,7 @@ impl Analysis<'_> {
                 .get(at)
                 .copied()
                 .flatten()
-                .filter(|role| !matches!(role, Role::By(_)))
+                .filter(|role| !matches!(role, StreamColumnRole::By(_)))
         };
 
         let schema = self
@@ -365,7 +376,7 @@ impl Analysis<'_> {
             let to = upper
                 .map(|((_, a), (of, b))| {
                     b.saturating_sub(*a)
-                        .saturating_add(i64::from(own(*of) == Some(Role::End)))
+                        .saturating_add(i64::from(own(*of) == Some(StreamColumnRole::End)))
                 })
                 .min();
 
@@ -376,7 +387,7 @@ impl Analysis<'_> {
                 .and_then(|schema| schema.get(name))
                 .is_none_or(|column| column.nullable)
             {
-                return Err(refused(
+                return Err(rejected(
                     format!("the time `{name}` of `{view}` may be null"),
                     format!("add `@required` to `{name}` in the contract"),
                 ));
@@ -400,7 +411,7 @@ impl Analysis<'_> {
     fn subqueries<'s>(
         &mut self,
         scalars: impl IntoIterator<Item = &'s Scalar>,
-    ) -> Result<(), Unbounded> {
+    ) -> Result<(), UnboundedReason> {
         let mut open: Vec<&Scalar> = scalars.into_iter().collect();
         while let Some(scalar) = open.pop() {
             match &scalar.kind {
@@ -437,9 +448,9 @@ impl Analysis<'_> {
             if let ScalarKind::Exists(query)
             | ScalarKind::Subquery(query)
             | ScalarKind::In(_, query) = &scalar.kind
-                && !matches!(self.rows(query), Ok(Rows::Table))
+                && !matches!(self.rows(query), Ok(RelationFlow::Table))
             {
-                return Err(refused(
+                return Err(rejected(
                     "this subquery would need all rows of the stream",
                     "write a join that compares `window_start` with `=`",
                 ));

@@ -3,7 +3,7 @@
 //! DataFusion assumes that most functions can return null, and does not consider conditions. Contracts need more precise results:
 //! `lower(x)` is not null if `x` is required.
 //!
-//! Columns are indices into the schema of the [`Scope`]. In case of doubt, the result is "can be null".
+//! Columns are indices into the schema of the [`NullabilityScope`]. In case of doubt, the result is "can be null".
 
 use crate::functions::json;
 use crate::functions::registry::{null_from_any_argument, null_only_from_arguments};
@@ -17,13 +17,13 @@ pub(crate) type ColumnSet = BTreeSet<usize>;
 
 /// The input columns of an expression.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Scope<'a> {
+pub(crate) struct NullabilityScope<'a> {
     pub(crate) schema: &'a DFSchema,
     /// Whether each column of the schema can be null.
     pub(crate) nullable: &'a [bool],
 }
 
-impl Scope<'_> {
+impl NullabilityScope<'_> {
     /// Whether the expression can be null in rows where the `known` columns are not null.
     pub(crate) fn nullable(&self, expr: &Expr, known: &ColumnSet) -> bool {
         match expr {
@@ -105,7 +105,7 @@ impl Scope<'_> {
             name if null_only_from_arguments(name) => {
                 Some(args.any(|arg| self.nullable(arg, known)))
             }
-            _ if json::Function::of(&function.func)
+            _ if json::JsonOperation::of(&function.func)
                 .is_some_and(|json| json.is_total(function.args.len())) =>
             {
                 Some(args.any(|arg| self.nullable(arg, known)))

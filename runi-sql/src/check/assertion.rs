@@ -7,7 +7,7 @@ use super::expr::{plan_expr, unknown_function};
 use crate::engine::DataFusionEngine;
 use crate::error::QueryError;
 use crate::execution::evaluate::{RunClock, compile};
-use crate::functions::registry::Functions;
+use crate::functions::registry::FunctionCatalog;
 use crate::messages::{KnownNames, convert, not_allowed};
 use crate::parser::text::SqlText;
 use arrow::array::{Array, RecordBatch, RecordBatchOptions};
@@ -18,7 +18,7 @@ use datafusion::sql::sqlparser::ast::{
     self, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned, VisitMut, VisitorMut,
 };
 use runi_io::types::from_arrow;
-use runi_model::sql::{Bindings, SqlError, SqlErrorKind};
+use runi_model::sql::{SqlBindings, SqlError, SqlErrorKind};
 use runi_model::types::DataType;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(crate) fn type_assertion(
     sources: &[String],
     steps: &[String],
 ) -> Result<(), Vec<SqlError>> {
-    let text = SqlText::new(sql, &Bindings::new())?;
+    let text = SqlText::new(sql, &SqlBindings::new())?;
     let (expr, calls) = insert_counts(&text, &engine.functions, &|_, _| Some(0))?;
 
     let mut errors = Vec::new();
@@ -88,7 +88,7 @@ pub fn eval_assertion(
     sql: &str,
     count: &dyn Fn(&str, &str) -> Option<u64>,
 ) -> Result<Option<bool>, QueryError> {
-    let failed = |errors: Vec<SqlError>| QueryError::Engine {
+    let failed = |errors: Vec<SqlError>| QueryError::Other {
         context: format!("cannot evaluate the assertion `{sql}`"),
         message: errors
             .first()
@@ -96,7 +96,7 @@ pub fn eval_assertion(
             .unwrap_or_default(),
     };
 
-    let text = SqlText::new(sql, &Bindings::new()).map_err(failed)?;
+    let text = SqlText::new(sql, &SqlBindings::new()).map_err(failed)?;
     let engine = DataFusionEngine::shared();
     let (expr, _) = insert_counts(&text, &engine.functions, count).map_err(failed)?;
 
@@ -116,16 +116,16 @@ pub fn eval_assertion(
         &RecordBatchOptions::new().with_row_count(Some(1)),
     );
     let result = compiled
-        .evaluate_bool(&one_row.map_err(QueryError::engine("cannot evaluate an assertion"))?)?;
+        .evaluate_bool(&one_row.map_err(QueryError::context("cannot evaluate an assertion"))?)?;
     Ok(result.is_valid(0).then(|| result.value(0)))
 }
 
 /// The functions and views of row counts.
-type Counts = Vec<(String, String)>;
+type RowCountRefs = Vec<(String, String)>;
 
 /// Replaces each call by a column, whose name is its position in the returned counts.
-pub(crate) fn with_count_columns(sql: &str) -> Result<(ast::Expr, Counts), Vec<SqlError>> {
-    let mut expr = SqlText::new(sql, &Bindings::new())?.parse_expr()?;
+pub(crate) fn with_count_columns(sql: &str) -> Result<(ast::Expr, RowCountRefs), Vec<SqlError>> {
+    let mut expr = SqlText::new(sql, &SqlBindings::new())?.parse_expr()?;
     let mut counts = Vec::new();
     let _ = ast::visit_expressions_mut(&mut expr, |expr| {
         if let ast::Expr::Function(function) = &*expr
@@ -145,16 +145,16 @@ pub(crate) fn with_count_columns(sql: &str) -> Result<(ast::Expr, Counts), Vec<S
 }
 
 /// A call such as `read(trades)`: the function, the view, and the position in the SQL.
-type Call = (String, String, Option<Range<usize>>);
+type RowCountCall = (String, String, Option<Range<usize>>);
 
 /// Replaces the calls by row counts.
 fn insert_counts(
     text: &SqlText<'_>,
-    functions: &Functions,
+    functions: &FunctionCatalog,
     count: &dyn Fn(&str, &str) -> Option<u64>,
-) -> Result<(ast::Expr, Vec<Call>), Vec<SqlError>> {
+) -> Result<(ast::Expr, Vec<RowCountCall>), Vec<SqlError>> {
     let mut expr = text.parse_expr()?;
-    let mut visitor = CallVisitor {
+    let mut visitor = RowCountVisitor {
         text,
         functions,
         count,
@@ -169,15 +169,15 @@ fn insert_counts(
     }
 }
 
-struct CallVisitor<'a> {
+struct RowCountVisitor<'a> {
     text: &'a SqlText<'a>,
-    functions: &'a Functions,
+    functions: &'a FunctionCatalog,
     count: &'a dyn Fn(&str, &str) -> Option<u64>,
-    calls: Vec<Call>,
+    calls: Vec<RowCountCall>,
     errors: Vec<SqlError>,
 }
 
-impl VisitorMut for CallVisitor<'_> {
+impl VisitorMut for RowCountVisitor<'_> {
     type Break = ();
 
     fn pre_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {

@@ -1,14 +1,14 @@
 //! Finds the parts of a condition that compare a column with a constant.
 
 use crate::engine::DataFusionEngine;
-use crate::execution::evaluate::{Evaluation, planned};
+use crate::execution::evaluate::{EvaluationContext, planned};
 use crate::parser::nesting::with_stack;
 use crate::parser::text::SqlText;
 use arrow::datatypes::SchemaRef;
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
-use runi_io::source::{Comparator, Comparison};
-use runi_model::sql::Bindings;
+use runi_io::source::{ColumnComparison, Comparator};
+use runi_model::sql::SqlBindings;
 
 impl DataFusionEngine {
     /// Comparisons that are true for all rows for which `sql` is true. Other parts of the condition are left out.
@@ -16,9 +16,9 @@ impl DataFusionEngine {
         &self,
         sql: &str,
         schema: &SchemaRef,
-        bindings: &Bindings,
-        evaluation: &Evaluation,
-    ) -> Vec<Comparison> {
+        bindings: &SqlBindings,
+        evaluation: &EvaluationContext,
+    ) -> Vec<ColumnComparison> {
         let expr = with_stack(|| {
             let ast = SqlText::new(sql, bindings)
                 .and_then(|text| text.parse_expr())
@@ -32,7 +32,7 @@ impl DataFusionEngine {
     }
 }
 
-fn comparison(expr: &Expr) -> Option<Comparison> {
+fn comparison(expr: &Expr) -> Option<ColumnComparison> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr else {
         return None;
     };
@@ -56,7 +56,7 @@ fn comparison(expr: &Expr) -> Option<Comparison> {
         .to_array()
         .ok()
         .filter(|value| value.null_count() == 0)?;
-    Some(Comparison {
+    Some(ColumnComparison {
         column: column.name.clone(),
         operator,
         value,

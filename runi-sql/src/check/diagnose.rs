@@ -1,11 +1,11 @@
-//! Finds the smallest parts of a `select` that have an error about types or subqueries, so that every error is reported at its exact place.
+//! Finds the smallest parts of a `select` that have an error about types or subqueries, so that every error is reported at its exact position.
 //!
 //! The planner stops at the first error and often does not say where it is. So each expression is planned alone, with the `from` of its
 //! `select`. This only happens after the planner has rejected the whole `select`.
 
 use super::one_row::one_row_help;
-use super::query::refuse_unplannable;
-use crate::functions::registry::Functions;
+use super::query::reject_unplannable;
+use crate::functions::registry::FunctionCatalog;
 use crate::messages::{KnownNames, SEVERAL_ROWS, convert, needs_place};
 use crate::parser::text::SqlText;
 use arrow::datatypes::DataType as ArrowType;
@@ -25,14 +25,14 @@ use std::ops::ControlFlow;
 const PROBES_MAX: usize = 512;
 
 /// Plans a query and coerces its types.
-pub(crate) type Plan<'a> = dyn Fn(ast::Query) -> Result<LogicalPlan> + 'a;
+pub(crate) type PlanQuery<'a> = dyn Fn(ast::Query) -> Result<LogicalPlan> + 'a;
 
 /// Returns the errors that were found by planning each part alone. May be empty.
 pub(crate) fn diagnose_query(
     query: &ast::Query,
     text: &SqlText<'_>,
-    functions: &Functions,
-    plan: &Plan<'_>,
+    functions: &FunctionCatalog,
+    plan: &PlanQuery<'_>,
 ) -> Vec<SqlError> {
     let mut diagnosis = QueryDiagnosis {
         text,
@@ -90,7 +90,7 @@ pub(crate) fn type_message(
 }
 
 /// For a function call: how to call the function correctly.
-pub(crate) fn type_help(ast: &ast::Expr, functions: &Functions) -> Option<String> {
+pub(crate) fn type_help(ast: &ast::Expr, functions: &FunctionCatalog) -> Option<String> {
     let ast::Expr::Function(function) = ast else {
         return None;
     };
@@ -109,8 +109,8 @@ struct SelectScope<'f> {
 
 struct QueryDiagnosis<'a> {
     text: &'a SqlText<'a>,
-    functions: &'a Functions,
-    plan: &'a Plan<'a>,
+    functions: &'a FunctionCatalog,
+    plan: &'a PlanQuery<'a>,
     probes: Cell<usize>,
     errors: Vec<SqlError>,
 }
@@ -390,7 +390,7 @@ impl QueryDiagnosis<'_> {
             }
             if found.kind == SqlErrorKind::NotAllowed {
                 let runs = |plan| {
-                    refuse_unplannable(plan, self.text, KnownNames::default(), self.functions)
+                    reject_unplannable(plan, self.text, KnownNames::default(), self.functions)
                         .is_ok()
                 };
                 let works = |expr: &ast::Expr| self.plan_column(scope, expr).is_ok_and(runs);

@@ -2,13 +2,13 @@
 
 use super::constants::find_failing_constants;
 use super::diagnose::{type_help, type_message};
-use crate::analysis::lineage::{ColumnLineage, Lineage, null_with};
-use crate::analysis::nulls::{ColumnSet, Scope};
+use crate::analysis::lineage::{PlanColumn, PlanLineage, null_with};
+use crate::analysis::nulls::{ColumnSet, NullabilityScope};
 use crate::analysis::properties::ExprProperties;
 use crate::engine::DataFusionEngine;
 use crate::error::QueryError;
 use crate::execution::evaluate::{RunClock, compile};
-use crate::functions::registry::{Functions, UNNEST};
+use crate::functions::registry::{FunctionCatalog, UNNEST};
 use crate::messages::{KnownNames, clean, convert, not_allowed, unknown_column};
 use crate::parser::text::SqlText;
 use crate::planner::SqlContext;
@@ -43,7 +43,7 @@ pub(crate) struct RowInput {
     pub(crate) id: u64,
     pub(crate) schema: DFSchema,
     pub(crate) nullable: Vec<bool>,
-    columns: Vec<ColumnLineage>,
+    columns: Vec<PlanColumn>,
     pub(crate) names: Vec<String>,
     /// Columns whose type is unknown because of an earlier error.
     pub(crate) untyped: Vec<String>,
@@ -68,7 +68,7 @@ impl RowInput {
             columns: arrow
                 .fields()
                 .iter()
-                .map(|field| ColumnLineage::of_view("", field))
+                .map(|field| PlanColumn::of_view("", field))
                 .collect(),
             names: schema.names().map(str::to_owned).collect(),
             untyped: untyped.map(|column| column.name.clone()).collect(),
@@ -170,7 +170,7 @@ fn has_constant_call(expr: &Expr) -> bool {
 
 fn never_evaluates(error: QueryError) -> SqlError {
     let message = match error {
-        QueryError::Engine { message, .. } => message,
+        QueryError::Other { message, .. } => message,
         other => other.to_string(),
     };
     SqlError {
@@ -249,7 +249,7 @@ fn describe(
 
     let mut properties = ExprProperties::default();
     properties.add(expr, &input.schema);
-    let scope = Scope {
+    let scope = NullabilityScope {
         schema: &input.schema,
         nullable: &input.nullable,
     };
@@ -294,7 +294,7 @@ fn describe(
 
 /// The columns that an expression reads, and how they influence its value. If some are unknown, these are all columns.
 fn reads(expr: &Expr, input: &RowInput) -> Vec<(String, Dependence)> {
-    let lineage = Lineage::default().lineage_of(
+    let lineage = PlanLineage::default().lineage_of(
         expr,
         &[(&input.schema, &input.columns)],
         Influence::Identity,
@@ -315,14 +315,14 @@ fn reads(expr: &Expr, input: &RowInput) -> Vec<(String, Dependence)> {
 
 /// The pairs of columns that a condition compares for equality.
 fn equals(expr: &Expr, input: &RowInput) -> Vec<(String, String)> {
-    let mut lineage = Lineage::default();
+    let mut lineage = PlanLineage::default();
     let equalities = lineage.equalities(expr, &[(&input.schema, &input.columns)]);
     if equalities.is_empty() {
         return Vec::new();
     }
     let mut columns = input.columns.clone();
     lineage.equate(equalities, &mut [(&input.schema, &mut columns)]);
-    let pairs = |(name, column): (&String, ColumnLineage)| {
+    let pairs = |(name, column): (&String, PlanColumn)| {
         let name = name.clone();
         column
             .equals
@@ -335,14 +335,14 @@ fn equals(expr: &Expr, input: &RowInput) -> Vec<(String, String)> {
 /// Finds everything that is not allowed in a row expression. It runs before planning, while all positions are known.
 struct RowRules<'a> {
     text: &'a SqlText<'a>,
-    functions: &'a Functions,
+    functions: &'a FunctionCatalog,
     errors: Vec<SqlError>,
 }
 
 fn check_row_ast(
     ast: &ast::Expr,
     text: &SqlText<'_>,
-    functions: &Functions,
+    functions: &FunctionCatalog,
 ) -> Result<(), Vec<SqlError>> {
     let mut rules = RowRules {
         text,
@@ -413,7 +413,7 @@ impl Visitor for RowRules<'_> {
 pub(crate) fn unknown_function(
     function: &ast::Function,
     text: &SqlText<'_>,
-    functions: &Functions,
+    functions: &FunctionCatalog,
     row: bool,
 ) -> SqlError {
     let name = function.name.to_string();
@@ -428,7 +428,7 @@ pub(crate) fn unknown_function(
     }
 }
 
-/// Finds the smallest parts that cannot be planned, so that every error is reported at its exact place.
+/// Finds the smallest parts that cannot be planned, so that every error is reported at its exact position.
 fn diagnose(
     engine: &DataFusionEngine,
     ast: &ast::Expr,

@@ -1,7 +1,7 @@
 //! Finds aggregates, window functions and limits that are not allowed where they are. This runs before planning, while all positions are
 //! known.
 
-use crate::functions::registry::Functions;
+use crate::functions::registry::FunctionCatalog;
 use crate::messages::not_allowed;
 use crate::parser::text::SqlText;
 use datafusion::sql::sqlparser::ast::{
@@ -15,11 +15,11 @@ use std::ops::{ControlFlow, Range};
 pub(crate) fn misused_calls(
     select: &ast::Select,
     text: &SqlText<'_>,
-    functions: &Functions,
+    functions: &FunctionCatalog,
 ) -> Vec<SqlError> {
     let mut errors = Vec::new();
     let calls = |expr: &ast::Expr| {
-        let mut visitor = CallVisitor {
+        let mut visitor = AggregateVisitor {
             text,
             functions,
             queries: 0,
@@ -30,7 +30,7 @@ pub(crate) fn misused_calls(
         visitor.calls
     };
 
-    let mut refuse = |expr: &ast::Expr, clause: &str, help: &str| {
+    let mut reject = |expr: &ast::Expr, clause: &str, help: &str| {
         for call in calls(expr) {
             let (kind, help) = match call.kind {
                 CallKind::Aggregate | CallKind::NestedAggregate => ("aggregate", help),
@@ -53,7 +53,7 @@ pub(crate) fn misused_calls(
         | JoinOperator::Left(constraint) = &join.join_operator
             && let JoinConstraint::On(condition) = constraint
         {
-            refuse(
+            reject(
                 condition,
                 "on",
                 "aggregate in a subquery, and join its result",
@@ -62,7 +62,7 @@ pub(crate) fn misused_calls(
     }
 
     if let Some(condition) = &select.selection {
-        refuse(
+        reject(
             condition,
             "where",
             "move the condition to `having`, which filters groups",
@@ -71,7 +71,7 @@ pub(crate) fn misused_calls(
 
     if let GroupByExpr::Expressions(groups, _) = &select.group_by {
         for group in groups {
-            refuse(
+            reject(
                 group,
                 "group by",
                 "aggregate in a subquery, and group its result",
@@ -157,23 +157,23 @@ enum CallKind {
     Window,
 }
 
-struct Call {
+struct FoundCall {
     name: String,
     range: Option<Range<usize>>,
     kind: CallKind,
 }
 
 /// Collects the aggregates and window functions of an expression.
-struct CallVisitor<'a> {
+struct AggregateVisitor<'a> {
     text: &'a SqlText<'a>,
-    functions: &'a Functions,
+    functions: &'a FunctionCatalog,
     queries: usize,
     /// The number of enclosing aggregates.
     aggregates: usize,
-    calls: Vec<Call>,
+    calls: Vec<FoundCall>,
 }
 
-impl CallVisitor<'_> {
+impl AggregateVisitor<'_> {
     fn kind(&self, function: &ast::Function) -> Option<CallKind> {
         if function.over.is_some() {
             return Some(CallKind::Window);
@@ -190,7 +190,7 @@ impl CallVisitor<'_> {
     }
 }
 
-impl Visitor for CallVisitor<'_> {
+impl Visitor for AggregateVisitor<'_> {
     type Break = ();
 
     fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<()> {
@@ -208,7 +208,7 @@ impl Visitor for CallVisitor<'_> {
             && self.queries == 0
             && let Some(kind) = self.kind(function)
         {
-            self.calls.push(Call {
+            self.calls.push(FoundCall {
                 name: function.name.to_string().to_lowercase(),
                 range: self.text.known_range(expr.span()),
                 kind,

@@ -1,4 +1,4 @@
-//! Type checks, with errors at their exact place.
+//! Type checks, with errors at their exact position.
 
 pub(crate) mod assertion;
 mod comparisons;

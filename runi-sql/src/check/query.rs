@@ -5,20 +5,20 @@ use super::diagnose::diagnose_query;
 use super::expr::unknown_function;
 use super::misuse::{misused_calls, misused_limits};
 use super::trial::try_out;
-use crate::analysis::lineage::Lineage;
+use crate::analysis::lineage::PlanLineage;
 use crate::engine::DataFusionEngine;
-use crate::functions::registry::{Functions, UNNEST};
+use crate::functions::registry::{FunctionCatalog, UNNEST};
 use crate::messages::{
     CORRELATED, KnownNames, LIMIT_NOT_LITERAL, USE_JOIN, clean, convert, duplicate_column,
     duplicate_columns, needs_place, not_allowed,
 };
-use crate::parser::cast_names::{refuse_equal_names, with_named_casts};
+use crate::parser::cast_names::{reject_equal_names, with_named_casts};
 use crate::parser::corrections::written_name;
-use crate::parser::nesting::refuse_deep_query;
+use crate::parser::nesting::reject_deep_query;
 use crate::parser::outer_columns::with_outer_columns;
 use crate::parser::repeated_names::{remove_repeated_groups, without_number};
 use crate::parser::text::SqlText;
-use crate::planner::{SqlContext, View, optimize, visit_expressions};
+use crate::planner::{PlannerView, SqlContext, optimize, visit_expressions};
 use crate::rewrite::coercion::coerce_plan;
 use crate::rewrite::lifted::lift_subqueries;
 use crate::rewrite::literals::{
@@ -38,7 +38,8 @@ use datafusion::sql::sqlparser::ast::{self, SetExpr, Spanned, TableFactor, Visit
 use datafusion::sql::sqlparser::tokenizer::Span;
 use runi_io::types::from_arrow;
 use runi_model::sql::{
-    Certainty, ImpossibleComparison, Influence, SqlError, SqlErrorKind, TypedColumn, TypedQuery,
+    ImpossibleComparison, Influence, LineageCertainty, SqlError, SqlErrorKind, TypedColumn,
+    TypedQuery,
 };
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -47,7 +48,7 @@ use std::sync::Arc;
 pub(crate) fn type_query(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,
-    views: &[View],
+    views: &[PlannerView],
 ) -> Result<TypedQuery, Vec<SqlError>> {
     type_plan(engine, text, views).map_err(|errors| locate_type_errors(engine, errors, text, views))
 }
@@ -55,7 +56,7 @@ pub(crate) fn type_query(
 fn type_plan(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,
-    views: &[View],
+    views: &[PlannerView],
 ) -> Result<TypedQuery, Vec<SqlError>> {
     let plan = plan_query(engine, text, views)?;
     let names: Vec<String> = views.iter().map(|(name, _)| name.clone()).collect();
@@ -66,7 +67,7 @@ fn type_plan(
     let plan = coerce_types(engine, plan).map_err(|error| convert(&error, text, known))?;
     let impossible_comparisons = check_literals(&plan, text, &engine.options)?;
     let typed = describe(&plan, text)?;
-    refuse_unplannable(plan, text, known, &engine.functions)?;
+    reject_unplannable(plan, text, known, &engine.functions)?;
     Ok(TypedQuery {
         impossible_comparisons,
         ..typed
@@ -87,13 +88,13 @@ fn locate_type_errors(
     engine: &DataFusionEngine,
     errors: Vec<SqlError>,
     text: &SqlText<'_>,
-    views: &[View],
+    views: &[PlannerView],
 ) -> Vec<SqlError> {
     let Ok(query) = text.parse_query() else {
         return errors;
     };
-    // To look for places in a query that is too large would take too long.
-    if !errors.iter().any(needs_place) || refuse_deep_query(&query, text).is_err() {
+    // To look for positions in a query that is too large would take too long.
+    if !errors.iter().any(needs_place) || reject_deep_query(&query, text).is_err() {
         return errors;
     }
     let plan = |query: ast::Query| coerce_types(engine, plan_ast(engine, query, views)?);
@@ -131,11 +132,11 @@ fn check_literals(
 
 /// Rejects queries without type errors that would fail in every run: because of an invalid literal, such as a pattern or a date, because of
 /// a correlated subquery that cannot be rewritten as a join, or because DataFusion does not support a part of it.
-pub(crate) fn refuse_unplannable(
+pub(crate) fn reject_unplannable(
     plan: LogicalPlan,
     text: &SqlText<'_>,
     known: KnownNames<'_>,
-    functions: &Functions,
+    functions: &FunctionCatalog,
 ) -> Result<(), Vec<SqlError>> {
     let analyzed = rewrite_memberships(plan).map_err(|error| convert(&error, text, known))?;
     let plan =
@@ -216,10 +217,10 @@ fn selected_outer_column(plan: &LogicalPlan) -> Result<Option<String>> {
 pub(crate) fn plan_query(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,
-    views: &[View],
+    views: &[PlannerView],
 ) -> Result<LogicalPlan, Vec<SqlError>> {
     let query = text.parse_query()?;
-    refuse_deep_query(&query, text)?;
+    reject_deep_query(&query, text)?;
 
     let mut rules = QueryRules {
         text,
@@ -259,7 +260,11 @@ pub(crate) fn plan_query(
     }
 }
 
-fn plan_ast(engine: &DataFusionEngine, query: ast::Query, views: &[View]) -> Result<LogicalPlan> {
+fn plan_ast(
+    engine: &DataFusionEngine,
+    query: ast::Query,
+    views: &[PlannerView],
+) -> Result<LogicalPlan> {
     let plan = |query| {
         let statement = ast::Statement::Query(Box::new(query));
         let plan = remove_repeated_groups(
@@ -267,7 +272,7 @@ fn plan_ast(engine: &DataFusionEngine, query: ast::Query, views: &[View]) -> Res
                 .planner()
                 .sql_statement_to_plan(statement)?,
         )?;
-        refuse_equal_names(&plan)?;
+        reject_equal_names(&plan)?;
         with_final_outer_types(coerce_plan(lift_subqueries(number_copies(plan)?)?)?)
     };
 
@@ -303,7 +308,7 @@ fn repeated_names(query: &ast::Query, text: &SqlText<'_>) -> Vec<SqlError> {
 }
 
 fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<SqlError>> {
-    let mut lineage = Lineage::default();
+    let mut lineage = PlanLineage::default();
     let traced = lineage.trace_plan(plan);
 
     let mut columns = Vec::new();
@@ -339,7 +344,7 @@ fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<Sq
             certainty: column
                 .opaque
                 .or_else(|| lineage.opaque_rows.clone())
-                .map_or(Certainty::Exact, Certainty::Opaque),
+                .map_or(LineageCertainty::Exact, LineageCertainty::Opaque),
         });
     }
 
@@ -360,7 +365,7 @@ fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<Sq
 /// Finds everything that is not allowed in a `select`. It runs before planning, while all positions are known.
 struct QueryRules<'a> {
     text: &'a SqlText<'a>,
-    functions: &'a Functions,
+    functions: &'a FunctionCatalog,
     errors: Vec<SqlError>,
 }
 
@@ -374,7 +379,7 @@ impl Visitor for QueryRules<'_> {
             SetExpr::Delete(_) => "delete",
             SetExpr::Merge(_) => "merge",
             _ => {
-                self.refuse_ignored_in_query(query);
+                self.reject_ignored_in_query(query);
                 self.errors.extend(misused_limits(query, self.text));
                 return ControlFlow::Continue(());
             }
@@ -398,10 +403,10 @@ impl Visitor for QueryRules<'_> {
                 "add a `@sink` to write rows",
             ));
         }
-        self.refuse_ignored_in_select(select);
+        self.reject_ignored_in_select(select);
         for ast::NamedWindowDefinition(_, window) in &select.named_window {
             if let ast::NamedWindowExpr::WindowSpec(window) = window {
-                self.refuse_extended_window(window);
+                self.reject_extended_window(window);
             }
         }
         self.errors
@@ -425,7 +430,7 @@ impl Visitor for QueryRules<'_> {
                 help,
             ));
         }
-        self.refuse_ignored_in_table(factor);
+        self.reject_ignored_in_table(factor);
         ControlFlow::Continue(())
     }
 
@@ -437,7 +442,7 @@ impl Visitor for QueryRules<'_> {
                     .push(unknown_function(function, self.text, self.functions, false));
             }
             if let Some(ast::WindowType::WindowSpec(window)) = &function.over {
-                self.refuse_extended_window(window);
+                self.reject_extended_window(window);
             }
             if function.over.is_some() && has_order(&function.args) {
                 let range = self.text.known_range(function.name.span());
@@ -466,7 +471,7 @@ fn has_order(args: &ast::FunctionArguments) -> bool {
 
 impl QueryRules<'_> {
     /// Rejects the first clause that is present.
-    fn refuse(&mut self, clauses: &[(bool, &str)], span: impl FnOnce() -> Span) {
+    fn reject(&mut self, clauses: &[(bool, &str)], span: impl FnOnce() -> Span) {
         let Some((_, clause)) = clauses.iter().find(|(is_present, _)| *is_present) else {
             return;
         };
@@ -487,18 +492,18 @@ impl QueryRules<'_> {
 
     // The parser accepts the following clauses, but the planner ignores them, so the result would be wrong.
 
-    fn refuse_ignored_in_query(&mut self, query: &ast::Query) {
+    fn reject_ignored_in_query(&mut self, query: &ast::Query) {
         let clauses = [
             (!query.locks.is_empty() || query.for_clause.is_some(), "for"),
             (query.settings.is_some(), "settings"),
             (query.format_clause.is_some(), "format"),
             (query.fetch.is_some(), "fetch"),
         ];
-        self.refuse(&clauses, || query.span());
+        self.reject(&clauses, || query.span());
     }
 
     /// In `over (w order by id)`, the planner would ignore `w`.
-    fn refuse_extended_window(&mut self, window: &ast::WindowSpec) {
+    fn reject_extended_window(&mut self, window: &ast::WindowSpec) {
         if let Some(name) = &window.window_name {
             let message = format!("a window cannot extend the window `{}`", name.value);
             let help = format!(
@@ -510,7 +515,7 @@ impl QueryRules<'_> {
         }
     }
 
-    fn refuse_ignored_in_select(&mut self, select: &ast::Select) {
+    fn reject_ignored_in_select(&mut self, select: &ast::Select) {
         let clauses = [
             (select.top.is_some(), "top"),
             (select.prewhere.is_some(), "prewhere"),
@@ -521,10 +526,10 @@ impl QueryRules<'_> {
             (!select.sort_by.is_empty(), "sort by"),
             (select.value_table_mode.is_some(), "as struct"),
         ];
-        self.refuse(&clauses, || select.span());
+        self.reject(&clauses, || select.span());
     }
 
-    fn refuse_ignored_in_table(&mut self, factor: &TableFactor) {
+    fn reject_ignored_in_table(&mut self, factor: &TableFactor) {
         match factor {
             TableFactor::Table {
                 sample,
@@ -545,10 +550,10 @@ impl QueryRules<'_> {
                     (!index_hints.is_empty(), "index"),
                     (json_path.is_some(), "json path"),
                 ];
-                self.refuse(&clauses, || factor.span());
+                self.reject(&clauses, || factor.span());
             }
             TableFactor::Derived { sample, .. } => {
-                self.refuse(&[(sample.is_some(), "tablesample")], || factor.span())
+                self.reject(&[(sample.is_some(), "tablesample")], || factor.span())
             }
             _ => {}
         }

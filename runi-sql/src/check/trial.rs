@@ -3,7 +3,7 @@
 //! DataFusion rejects some of them only when it creates the operators, or when the first row arrives. Most `select`s use only parts that
 //! always run. They need no trial, so a check stays fast.
 
-use crate::analysis::lineage::Lineage;
+use crate::analysis::lineage::PlanLineage;
 use crate::execution::evaluate::RunClock;
 use crate::execution::session::{QuerySession, SessionOptions};
 use arrow::array::{ArrayRef, AsArray, MapArray, RecordBatch, StructArray, new_empty_array};
@@ -31,7 +31,7 @@ const WINDOW_FUNCTIONS: [&str; 3] = ["row_number", "rank", "dense_rank"];
 /// The memory of a trial in bytes.
 const MEMORY: usize = 64 << 20;
 
-/// The name of the thread for trials. If it panics, the `select` is refused, so nobody needs to see the panic.
+/// The name of the thread for trials. If it panics, the `select` is rejected, so nobody needs to see the panic.
 pub const TRIAL: &str = "trial";
 
 /// Returns an error if a `select` can never run. The plan must already be analyzed.
@@ -115,7 +115,7 @@ fn depends_on_more(error: &DataFusionError) -> bool {
 
 /// Whether the plan has expressions that can fail for some values. An error of the trial then says nothing about other rows.
 fn can_fail(plan: &LogicalPlan) -> bool {
-    let mut lineage = Lineage::default();
+    let mut lineage = PlanLineage::default();
     lineage.trace_plan(plan);
     lineage.properties.fallible.is_some()
 }

@@ -3,8 +3,8 @@
 //! Joins, sorts and aggregates return many batches that share the buffers of all their texts. The operators of DataFusion that collect or
 //! queue batches count these buffers once for each batch. They would soon reach the memory limit.
 
-use super::node_rule::Changed;
-use super::wrapped::{Change, Wrapped};
+use super::node_rule::RewrittenNode;
+use super::wrapped::{ExecOverride, WrapperExec};
 use crate::compact::compact;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DataFusionError, Result};
@@ -22,7 +22,7 @@ use futures::StreamExt;
 use std::sync::Arc;
 
 /// Compacts the inputs of operators that collect or queue batches. It runs when the plan is complete.
-pub(super) fn compact_inputs(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
+pub(super) fn compact_inputs(plan: Arc<dyn ExecutionPlan>) -> Result<RewrittenNode> {
     let collects = is_join(&plan)
         || plan.is::<SortExec>()
         || plan.is::<SortPreservingMergeExec>()
@@ -35,7 +35,7 @@ pub(super) fn compact_inputs(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
             Ok(is_join(plan) || plan.is::<SortExec>() || plan.is::<AggregateExec>())
         })?;
         Ok(if is_shared {
-            Wrapped::wrap(Arc::clone(input), CompactInput)
+            WrapperExec::wrap(Arc::clone(input), CompactInput)
         } else {
             Arc::clone(input)
         })
@@ -56,7 +56,7 @@ fn is_join(plan: &Arc<dyn ExecutionPlan>) -> bool {
 #[derive(Debug, Clone)]
 struct CompactInput;
 
-impl Change for CompactInput {
+impl ExecOverride for CompactInput {
     const NAME: &'static str = "CompactInput";
 
     fn execute(

@@ -12,7 +12,7 @@ use crate::functions::size_limits::SizeLimits;
 use crate::messages::clean;
 use crate::plugin::PluginCalls;
 use crate::plugin::function::is_of_plugin;
-use crate::rewrite::guarded::{Simplifier, can_fail, guard};
+use crate::rewrite::guarded::{GuardedSimplifier, can_fail, guard};
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch};
 use arrow::datatypes::{DataType as ArrowType, SchemaRef};
 use arrow::error::ArrowError;
@@ -42,12 +42,12 @@ impl RunClock {
 
 /// The clock and the memory limits for the evaluation of expressions.
 #[derive(Debug, Clone)]
-pub struct Evaluation {
+pub struct EvaluationContext {
     pub clock: RunClock,
     pub options: Arc<ConfigOptions>,
 }
 
-impl Evaluation {
+impl EvaluationContext {
     /// `memory_limit` is the limit of the whole run, in bytes.
     #[must_use]
     pub fn new(clock: RunClock, memory_limit: usize) -> Self {
@@ -76,7 +76,7 @@ impl Evaluation {
     }
 }
 
-impl From<RunClock> for Evaluation {
+impl From<RunClock> for EvaluationContext {
     /// Uses the default memory limits.
     fn from(clock: RunClock) -> Self {
         Self {
@@ -102,11 +102,11 @@ pub(crate) fn planned(
     engine: &DataFusionEngine,
     ast: ast::Expr,
     schema: &SchemaRef,
-    evaluation: &Evaluation,
+    evaluation: &EvaluationContext,
 ) -> Result<Expr> {
     let schema = Arc::new(DFSchema::try_from(Arc::clone(schema))?);
     let expr = check_arithmetic(plan_expr(engine, ast, &schema)?, &schema)?.data;
-    Simplifier::new(&schema, &evaluation.options, evaluation.clock.0).simplify(expr)
+    GuardedSimplifier::new(&schema, &evaluation.options, evaluation.clock.0).simplify(expr)
 }
 
 /// Plans an expression, coerces types, folds constants and replaces arithmetic by checked arithmetic. If `wanted` is given, the values are
@@ -116,11 +116,11 @@ pub(crate) fn compile(
     sql: &str,
     ast: ast::Expr,
     schema: &SchemaRef,
-    evaluation: &Evaluation,
+    evaluation: &EvaluationContext,
     wanted: Option<&ArrowType>,
 ) -> Result<CompiledExpr, QueryError> {
-    let Evaluation { clock, options } = evaluation;
-    let failed = |error: DataFusionError| QueryError::Engine {
+    let EvaluationContext { clock, options } = evaluation;
+    let failed = |error: DataFusionError| QueryError::Other {
         context: format!("cannot plan `{sql}`"),
         message: clean(&error.strip_backtrace()),
     };
@@ -134,7 +134,7 @@ pub(crate) fn compile(
 
     let expr = cast_to(expr, &data_type, &df_schema).map_err(failed)?;
     let expr = check_arithmetic(expr, &df_schema).map_err(failed)?.data;
-    let expr = Simplifier::new(&df_schema, options, clock.0)
+    let expr = GuardedSimplifier::new(&df_schema, options, clock.0)
         .simplify(expr)
         .map_err(failed)?;
     // Simplifying can change the type: `round(x, 1)` of a decimal has another type after its `1` is folded. The result must have the type
@@ -221,7 +221,7 @@ impl CompiledExpr {
         if values.data_type() == &ArrowType::Null {
             return Ok(BooleanArray::new_null(batch.num_rows()));
         }
-        Err(QueryError::Engine {
+        Err(QueryError::Other {
             context: format!("cannot evaluate `{}`", self.sql),
             message: "the result is not a boolean".to_owned(),
         })
@@ -232,7 +232,7 @@ impl CompiledExpr {
             Some(error) if !matches!(error.problem, PluginFailure::Rejected { .. }) => {
                 error.clone().into()
             }
-            _ => QueryError::Engine {
+            _ => QueryError::Other {
                 context: format!("cannot evaluate `{}`", self.sql),
                 message: evaluation_message(error),
             },

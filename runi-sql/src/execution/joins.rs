@@ -8,10 +8,10 @@
 use super::compact_inputs::compact_inputs;
 use super::lazy_columns::PushSafeProjections;
 use super::loaded_input::LoadedInput;
-use super::node_rule::{Changed, node_rule};
+use super::node_rule::{RewrittenNode, node_rule};
 use super::offsets::keep_sorts;
 use super::unsorted_input::hide_constants;
-use super::wrapped::Wrapped;
+use super::wrapped::WrapperExec;
 use arrow::compute::SortOptions;
 use datafusion::common::Result;
 use datafusion::common::tree_node::Transformed;
@@ -77,7 +77,7 @@ pub(crate) fn physical_rules(
 
 /// Replaces hash joins by sort-merge joins, which are slower, but spill to disk.
 /// `hashed` is the maximum size of the left input of a hash join, in bytes.
-fn spill_large_joins(plan: Arc<dyn ExecutionPlan>, hashed: usize) -> Result<Changed> {
+fn spill_large_joins(plan: Arc<dyn ExecutionPlan>, hashed: usize) -> Result<RewrittenNode> {
     let Some(join) = plan.downcast_ref::<HashJoinExec>() else {
         return Ok(Transformed::no(plan));
     };
@@ -101,7 +101,7 @@ fn spill_large_joins(plan: Arc<dyn ExecutionPlan>, hashed: usize) -> Result<Chan
 
 /// Swaps the inputs of a large join that returns unmatched rows of its right side.
 /// `loaded` is the maximum size of the left input of other joins, in bytes.
-fn load_unmatched(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Changed> {
+fn load_unmatched(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<RewrittenNode> {
     match plan.downcast_ref::<NestedLoopJoinExec>() {
         Some(join)
             if matches!(
@@ -117,7 +117,7 @@ fn load_unmatched(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Changed
 
 /// Decides for each join whether it can read its left input again. It runs when the partitions of all inputs are known.
 /// `loaded` is as in [`load_unmatched`].
-fn guard_loops(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Changed> {
+fn guard_loops(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<RewrittenNode> {
     let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() else {
         return Ok(Transformed::no(plan));
     };
@@ -135,7 +135,7 @@ fn guard_loops(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Changed> {
     {
         right = Arc::new(CoalescePartitionsExec::new(right));
     }
-    let left = Wrapped::wrap(left, LoadedInput::new(can_repeat));
+    let left = WrapperExec::wrap(left, LoadedInput::new(can_repeat));
     Ok(Transformed::yes(replace_children_if_necessary(
         plan,
         vec![left, right],

@@ -2,7 +2,7 @@
 //!
 //! DataFusion moves the computation below a filter if fewer columns remain then.
 
-use super::wrapped::{Change, Wrapped};
+use super::wrapped::{ExecOverride, WrapperExec};
 use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode};
@@ -32,12 +32,12 @@ impl PhysicalOptimizerRule for PushSafeProjections {
         config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let plan = plan.transform_up(|plan| match plan.is::<FilterExec>() {
-            true => Ok(Transformed::yes(Wrapped::wrap(plan, Barrier))),
+            true => Ok(Transformed::yes(WrapperExec::wrap(plan, ProjectionBarrier))),
             false => Ok(Transformed::no(plan)),
         })?;
 
         let plan = self.0.optimize(plan.data, config)?.transform_up(|plan| {
-            if plan.is::<Wrapped<Barrier>>()
+            if plan.is::<WrapperExec<ProjectionBarrier>>()
                 && let [filter] = plan.children().as_slice()
             {
                 return Ok(Transformed::yes(Arc::clone(filter)));
@@ -59,8 +59,8 @@ impl PhysicalOptimizerRule for PushSafeProjections {
 
 /// No projection moves below it.
 #[derive(Debug, Clone)]
-struct Barrier;
+struct ProjectionBarrier;
 
-impl Change for Barrier {
+impl ExecOverride for ProjectionBarrier {
     const NAME: &'static str = "Barrier";
 }

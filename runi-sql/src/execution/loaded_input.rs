@@ -1,6 +1,6 @@
 //! The left input of a join that loads it into memory, and may read it again if it does not fit.
 
-use super::wrapped::Change;
+use super::wrapped::ExecOverride;
 use datafusion::common::{Result, resources_datafusion_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
@@ -31,7 +31,7 @@ impl Clone for LoadedInput {
     }
 }
 
-impl Change for LoadedInput {
+impl ExecOverride for LoadedInput {
     const NAME: &'static str = "LoadedInput";
 
     fn execute(

@@ -9,12 +9,12 @@ use std::fmt;
 use std::sync::Arc;
 
 /// An operator, and whether a rule has changed it.
-pub(super) type Changed = Transformed<Arc<dyn ExecutionPlan>>;
+pub(super) type RewrittenNode = Transformed<Arc<dyn ExecutionPlan>>;
 
 /// A rule that calls `change` for each operator, inputs first.
 pub(super) fn node_rule(
     name: &'static str,
-    change: impl Fn(Arc<dyn ExecutionPlan>) -> Result<Changed> + Send + Sync + 'static,
+    change: impl Fn(Arc<dyn ExecutionPlan>) -> Result<RewrittenNode> + Send + Sync + 'static,
 ) -> Arc<dyn PhysicalOptimizerRule + Send + Sync> {
     Arc::new(NodeRule { name, change })
 }
@@ -30,7 +30,7 @@ impl<F> fmt::Debug for NodeRule<F> {
     }
 }
 
-impl<F: Fn(Arc<dyn ExecutionPlan>) -> Result<Changed> + 'static> PhysicalOptimizerRule
+impl<F: Fn(Arc<dyn ExecutionPlan>) -> Result<RewrittenNode> + 'static> PhysicalOptimizerRule
     for NodeRule<F>
 {
     fn name(&self) -> &str {

@@ -2,7 +2,7 @@
 //!
 //! DataFusion then removes the sort and keeps the offset, so that other rows are skipped (apache/datafusion#23534).
 
-use super::node_rule::Changed;
+use super::node_rule::RewrittenNode;
 use datafusion::common::Result;
 use datafusion::common::tree_node::Transformed;
 use datafusion::physical_expr::Distribution;
@@ -14,7 +14,7 @@ use datafusion::physical_plan::{ExecutionPlan, replace_children_if_necessary};
 use std::sync::Arc;
 
 /// Marks the sorts below an offset as required. It runs before the rule that removes sorts; `OutputRequirements` removes the marks.
-pub(super) fn keep_sorts(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
+pub(super) fn keep_sorts(plan: Arc<dyn ExecutionPlan>) -> Result<RewrittenNode> {
     match plan.downcast_ref::<GlobalLimitExec>() {
         Some(limit) if limit.skip() > 0 => {
             let input = require_sort(Arc::clone(limit.input()))?;

@@ -18,11 +18,11 @@ use std::sync::Mutex;
 pub(crate) struct RunPool {
     /// In bytes.
     limit: usize,
-    state: Mutex<State>,
+    state: Mutex<MemoryPoolState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct MemoryPoolState {
     /// The number of operators that can spill.
     spilling: usize,
     /// The bytes that all operators use.

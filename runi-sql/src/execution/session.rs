@@ -1,6 +1,6 @@
 //! Runs `select`s: each run has one session, with its clock and its limits.
 
-use super::evaluate::{Evaluation, RunClock, evaluation_message, plugin_error};
+use super::evaluate::{EvaluationContext, RunClock, evaluation_message, plugin_error};
 use super::guarded_plan::GuardingPlanner;
 use super::joins::physical_rules;
 use super::pool::RunPool;
@@ -13,7 +13,7 @@ use crate::functions::durations::cast_to;
 use crate::functions::size_limits::SizeLimits;
 use crate::messages::{cannot_plan, clean};
 use crate::parser::nesting::with_stack;
-use crate::planner::View;
+use crate::planner::PlannerView;
 use crate::plugin::PluginCalls;
 use crate::rewrite::guarded_joins::logical_rules;
 use crate::rewrite::literals::fold_plan_literals;
@@ -34,7 +34,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::prelude::SessionConfig;
 use futures::executor::block_on;
 use runi_io::types::canonical_layout;
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl QuerySession {
     /// When the spill directory cannot be used.
     pub fn new(clock: RunClock, options: &SessionOptions) -> Result<Self, QueryError> {
         Self::for_run(
-            &Evaluation::with_sizes(
+            &EvaluationContext::with_sizes(
                 clock,
                 options
                     .memory_limit
@@ -87,7 +87,10 @@ impl QuerySession {
     }
 
     /// The same with the clock, the sizes of values and the plugins that the expressions of a run have.
-    pub fn for_run(evaluation: &Evaluation, options: &SessionOptions) -> Result<Self, QueryError> {
+    pub fn for_run(
+        evaluation: &EvaluationContext,
+        options: &SessionOptions,
+    ) -> Result<Self, QueryError> {
         let mut config = SessionConfig::new()
             .with_batch_size(options.batch_size.max(1))
             .with_create_default_catalog_and_schema(false);
@@ -138,7 +141,7 @@ impl QuerySession {
         }
         let runtime = runtime
             .build_arc()
-            .map_err(QueryError::engine("cannot prepare the query engine"))?;
+            .map_err(QueryError::context("cannot prepare the query engine"))?;
 
         // This is the only way for functions to read the session options.
         let mut props = ExecutionProps::new().with_query_execution_start_time(evaluation.clock.0);
@@ -199,10 +202,10 @@ impl QuerySession {
     pub fn plan(
         &self,
         sql: &str,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
         views: &[(String, Arc<dyn TableProvider>)],
     ) -> Result<DataFrame, QueryError> {
-        let views: Vec<View> = views
+        let views: Vec<PlannerView> = views
             .iter()
             .map(|(name, table)| (name.clone(), provider_as_source(Arc::clone(table))))
             .collect();
@@ -212,7 +215,7 @@ impl QuerySession {
         let plan = plan.map_err(|errors| cannot_plan(sql, &errors))?;
         with_stack(|| {
             let plan = with_canonical_layout(plan)
-                .map_err(QueryError::engine(format!("cannot plan `{sql}`")))?;
+                .map_err(QueryError::context(format!("cannot plan `{sql}`")))?;
             Ok(DataFrame::new(self.state.clone(), plan))
         })
     }

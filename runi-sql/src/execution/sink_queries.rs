@@ -34,7 +34,7 @@ impl SinkQueryEngine for DataFusionSinkQueries {
                 .worker_threads(1)
                 .enable_all()
                 .build()
-                .map_err(StorageError::engine(CONTEXT))?;
+                .map_err(StorageError::context(CONTEXT))?;
             runtime.block_on(run(query, each))
         })?
     }

@@ -16,20 +16,22 @@ const BLOCK: usize = 128 << 10;
 /// Creates the files in a directory.
 pub(super) struct SealedSpills(pub(super) PathBuf);
 
-struct Spill(Arc<SealedFile>);
+struct SealedSpill(Arc<SealedFile>);
 
-struct Writer {
+struct SealedSpillWriter {
     file: Arc<SealedFile>,
     block: Vec<u8>,
 }
 
 impl TempFileFactory for SealedSpills {
     fn create_temp_file(&self, _purpose: &str) -> Result<Arc<dyn SpillFile>, DataFusionError> {
-        Ok(Arc::new(Spill(Arc::new(SealedFile::create_in(&self.0)?))))
+        Ok(Arc::new(SealedSpill(Arc::new(SealedFile::create_in(
+            &self.0,
+        )?))))
     }
 }
 
-impl SpillFile for Spill {
+impl SpillFile for SealedSpill {
     fn size(&self) -> Option<u64> {
         Some(self.0.size())
     }
@@ -46,14 +48,14 @@ impl SpillFile for Spill {
     }
 
     fn open_writer(&self) -> Result<Box<dyn SpillWriter>, DataFusionError> {
-        Ok(Box::new(Writer {
+        Ok(Box::new(SealedSpillWriter {
             file: Arc::clone(&self.0),
             block: Vec::new(),
         }))
     }
 }
 
-impl Write for Writer {
+impl Write for SealedSpillWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.block.extend_from_slice(bytes);
         if self.block.len() >= BLOCK {
@@ -70,7 +72,7 @@ impl Write for Writer {
     }
 }
 
-impl SpillWriter for Writer {
+impl SpillWriter for SealedSpillWriter {
     fn finish(&mut self) -> Result<(), DataFusionError> {
         Ok(self.flush()?)
     }

@@ -4,8 +4,8 @@
 //!   them as constant. It would not sort or partition by them, so windows and limits would return wrong rows (apache/datafusion#16965).
 //! - A column that is constant in each part of a union can have a different value in each of them. DataFusion does not always sort by it.
 
-use super::node_rule::Changed;
-use super::wrapped::{Change, Wrapped};
+use super::node_rule::RewrittenNode;
+use super::wrapped::{ExecOverride, WrapperExec};
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{JoinType, Result};
 use datafusion::physical_expr::EquivalenceProperties;
@@ -18,11 +18,11 @@ use datafusion::physical_plan::{
 use std::sync::Arc;
 
 /// Hides constant columns from operators that add rows with other values. It must be the first rule that uses the order.
-pub(super) fn hide_constants(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
+pub(super) fn hide_constants(plan: Arc<dyn ExecutionPlan>) -> Result<RewrittenNode> {
     let hide = |input: &Arc<dyn ExecutionPlan>, differs: bool| {
         let has_constants = differs && !input.equivalence_properties().constants().is_empty();
         if has_constants {
-            Wrapped::wrap(Arc::clone(input), Unsorted)
+            WrapperExec::wrap(Arc::clone(input), UnsortedInput)
         } else {
             Arc::clone(input)
         }
@@ -67,9 +67,9 @@ pub(super) fn hide_constants(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
 
 /// The same rows, without a known order and without known constants.
 #[derive(Debug, Clone)]
-struct Unsorted;
+struct UnsortedInput;
 
-impl Change for Unsorted {
+impl ExecOverride for UnsortedInput {
     const NAME: &'static str = "Unsorted";
     /// A sort of the input would be removed, because the optimizer knows its constants.
     const KEEPS_ORDER: bool = false;

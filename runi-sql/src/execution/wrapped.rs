@@ -13,7 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// What a wrapper changes.
-pub trait Change: fmt::Debug + Clone + Send + Sync + 'static {
+pub trait ExecOverride: fmt::Debug + Clone + Send + Sync + 'static {
     const NAME: &'static str;
     /// Whether the optimizer may sort the input instead of the result.
     const KEEPS_ORDER: bool = true;
@@ -35,13 +35,13 @@ pub trait Change: fmt::Debug + Clone + Send + Sync + 'static {
 }
 
 #[derive(Debug)]
-pub struct Wrapped<C> {
+pub struct WrapperExec<C> {
     input: Arc<dyn ExecutionPlan>,
     properties: Arc<PlanProperties>,
     pub change: C,
 }
 
-impl<C: Change> Wrapped<C> {
+impl<C: ExecOverride> WrapperExec<C> {
     pub(crate) fn wrap(input: Arc<dyn ExecutionPlan>, change: C) -> Arc<dyn ExecutionPlan> {
         Arc::new(Self {
             properties: change.properties(&input),
@@ -51,13 +51,13 @@ impl<C: Change> Wrapped<C> {
     }
 }
 
-impl<C: Change> DisplayAs for Wrapped<C> {
+impl<C: ExecOverride> DisplayAs for WrapperExec<C> {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.change)
     }
 }
 
-impl<C: Change> ExecutionPlan for Wrapped<C> {
+impl<C: ExecOverride> ExecutionPlan for WrapperExec<C> {
     fn name(&self) -> &'static str {
         C::NAME
     }

@@ -1,10 +1,10 @@
 //! Memory limits for functions whose results can be much larger than their arguments.
 //!
-//! `repeat(name, 1000000000)` could use all memory in one call, before the memory pool can refuse it. So these functions are wrapped: the
+//! `repeat(name, 1000000000)` could use all memory in one call, before the memory pool can reject it. So these functions are wrapped: the
 //! size of each result is computed or estimated before the function runs. A value above its limit in [`SizeLimits`] is an error of its row,
 //! like a failed cast. If only the values of a batch together exceed the limit, the run fails.
 
-use super::result_sizes::{Argument, Arguments, Measure, measure};
+use super::result_sizes::{ArgumentSizes, CallArguments, SizeFormula, measure};
 use super::shared::{all_scalar, columnar, map_values, strict_field};
 use super::size_limits::SizeLimits;
 use crate::forward::forward;
@@ -48,7 +48,7 @@ impl From<TooLarge> for DataFusionError {
 /// Adds memory limits to a function if its results can be larger than its arguments.
 pub(crate) fn bounded(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     match measure(function.name()) {
-        Some(measure) => Arc::new(ScalarUDF::new_from_impl(Bounded {
+        Some(measure) => Arc::new(ScalarUDF::new_from_impl(BoundedFunction {
             inner: function,
             measure,
         })),
@@ -59,12 +59,12 @@ pub(crate) fn bounded(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
 /// The function that replaces `||` on text. It accepts any number of texts.
 pub(crate) fn concatenation() -> Arc<ScalarUDF> {
     static FUNCTION: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
-        let concat = ScalarUDF::new_from_impl(Concat {
+        let concat = ScalarUDF::new_from_impl(ConcatChain {
             signature: Signature::variadic_any(Volatility::Immutable),
         });
-        Arc::new(ScalarUDF::new_from_impl(Bounded {
+        Arc::new(ScalarUDF::new_from_impl(BoundedFunction {
             inner: Arc::new(concat),
-            measure: Measure::Sum,
+            measure: SizeFormula::Sum,
         }))
     });
     Arc::clone(&FUNCTION)
@@ -72,12 +72,12 @@ pub(crate) fn concatenation() -> Arc<ScalarUDF> {
 
 /// A function with memory limits. It does not implement `simplify`, because the simplified expression would have no limits.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Bounded {
+struct BoundedFunction {
     inner: Arc<ScalarUDF>,
-    measure: Measure,
+    measure: SizeFormula,
 }
 
-impl ScalarUDFImpl for Bounded {
+impl ScalarUDFImpl for BoundedFunction {
     forward! {
         to self.inner;
         fn name(&self) -> &str;
@@ -94,14 +94,14 @@ impl ScalarUDFImpl for Bounded {
     }
 
     fn invoke_with_args(&self, mut args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        if self.measure == Measure::Pad
+        if self.measure == SizeFormula::Pad
             && let Some(widths) = args.args.get_mut(1)
         {
             *widths = without_negative(widths)?;
         }
 
         let limits = SizeLimits::in_config(&args.config_options);
-        if self.measure == Measure::Copy {
+        if self.measure == SizeFormula::Copy {
             return match args.args.first() {
                 Some(ColumnarValue::Array(texts)) if total_size(texts) > limits.batch => {
                     Err(TooLarge::Batch(limits).into())
@@ -110,7 +110,7 @@ impl ScalarUDFImpl for Bounded {
             };
         }
 
-        let arguments = Arguments::new(&args.args, limits)?;
+        let arguments = CallArguments::new(&args.args, limits)?;
         let rows = if all_scalar(&args) {
             1
         } else {
@@ -120,11 +120,11 @@ impl ScalarUDFImpl for Bounded {
         let mut total: u64 = 0;
         for row in 0..rows {
             let size = arguments.result_size(self.measure, row);
-            if self.measure == Measure::Pairs && size > limits.value {
+            if self.measure == SizeFormula::Pairs && size > limits.value {
                 return Err(TooLarge::Pairs.into());
             }
             // For this function, `size` is only an upper limit. The real size may be much smaller.
-            let allowed = if self.measure == Measure::ReplacePattern {
+            let allowed = if self.measure == SizeFormula::ReplacePattern {
                 limits.batch
             } else {
                 limits.value
@@ -141,18 +141,18 @@ impl ScalarUDFImpl for Bounded {
                 .invoke_with_args(args)
                 .and_then(|values| self.check_real_sizes(values, limits));
         }
-        if self.measure == Measure::ReplacePattern && rows > 1 {
+        if self.measure == SizeFormula::ReplacePattern && rows > 1 {
             return self.invoke_in_halves(&args, rows, limits);
         }
         Err(TooLarge::Batch(limits).into())
     }
 }
 
-impl Bounded {
+impl BoundedFunction {
     /// Checks the real size of values for which only an upper limit was known.
     fn check_real_sizes(&self, values: ColumnarValue, limits: SizeLimits) -> Result<ColumnarValue> {
-        if self.measure == Measure::ReplacePattern {
-            let values = Argument::new(&values)?;
+        if self.measure == SizeFormula::ReplacePattern {
+            let values = ArgumentSizes::new(&values)?;
             let rows = values.lengths.as_ref().map_or(0, |lengths| lengths.len());
             if (0..rows).any(|row| values.size(row) > limits.value) {
                 return Err(TooLarge::Value(limits).into());
@@ -206,11 +206,11 @@ fn without_negative(widths: &ColumnarValue) -> Result<ColumnarValue> {
 
 /// Evaluates a chain of `||` with DataFusion's own operator.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Concat {
+struct ConcatChain {
     signature: Signature,
 }
 
-impl ScalarUDFImpl for Concat {
+impl ScalarUDFImpl for ConcatChain {
     fn name(&self) -> &str {
         CONCAT
     }

@@ -30,15 +30,15 @@ const ERA_SECONDS: i64 = 146_097 * 86_400;
 /// Replaces a function of DataFusion if its years are limited.
 pub(crate) fn with_all_years(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     let kind = match function.name() {
-        "date_trunc" => Kind::Truncate,
-        "date_bin" => Kind::Bin,
-        "to_timestamp" => Kind::Parse,
+        "date_trunc" => CalendarOperation::Truncate,
+        "date_bin" => CalendarOperation::Bin,
+        "to_timestamp" => CalendarOperation::Parse,
         _ => return function,
     };
     let signature = match kind {
         // DataFusion would convert all times to nanoseconds if there is an origin.
-        Kind::Bin => Signature::user_defined(Volatility::Immutable),
-        Kind::Truncate | Kind::Parse => function.signature().clone(),
+        CalendarOperation::Bin => Signature::user_defined(Volatility::Immutable),
+        CalendarOperation::Truncate | CalendarOperation::Parse => function.signature().clone(),
     };
     Arc::new(ScalarUDF::new_from_impl(AllYears {
         inner: function,
@@ -48,7 +48,7 @@ pub(crate) fn with_all_years(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Kind {
+enum CalendarOperation {
     Truncate,
     Bin,
     Parse,
@@ -57,7 +57,7 @@ enum Kind {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct AllYears {
     inner: Arc<ScalarUDF>,
-    kind: Kind,
+    kind: CalendarOperation,
     signature: Signature,
 }
 
@@ -99,13 +99,13 @@ impl ScalarUDFImpl for AllYears {
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
         let field = self.inner.inner().return_field_from_args(args)?;
         Ok(match self.kind {
-            Kind::Parse => Arc::new(
+            CalendarOperation::Parse => Arc::new(
                 field
                     .as_ref()
                     .clone()
                     .with_data_type(ArrowType::Timestamp(TimeUnit::Microsecond, None)),
             ),
-            Kind::Truncate | Kind::Bin => field,
+            CalendarOperation::Truncate | CalendarOperation::Bin => field,
         })
     }
 
@@ -113,9 +113,9 @@ impl ScalarUDFImpl for AllYears {
         let is_scalar = all_scalar(&args);
         let rows = if is_scalar { 1 } else { args.number_rows };
         let result = match self.kind {
-            Kind::Truncate => self.truncate(&args, rows)?,
-            Kind::Bin => self.bin(&args, rows)?,
-            Kind::Parse => self.parse(&args, rows)?,
+            CalendarOperation::Truncate => self.truncate(&args, rows)?,
+            CalendarOperation::Bin => self.bin(&args, rows)?,
+            CalendarOperation::Parse => self.parse(&args, rows)?,
         };
         columnar(result, is_scalar)
     }
@@ -239,7 +239,7 @@ impl AllYears {
         };
         let times = times.to_array(rows)?;
         let (ArrowType::Timestamp(unit, _), Some(stride)) =
-            (times.data_type(), Stride::new(stride))
+            (times.data_type(), BinStride::new(stride))
         else {
             return self.call(args, 1, times);
         };
@@ -332,12 +332,12 @@ fn parse_with(values: &ArrayRef, formats: &[ColumnarValue]) -> Option<Int64Array
 }
 
 /// The width of the bins of `date_bin`.
-enum Stride {
+enum BinStride {
     Nanos(i128),
     Months(i64),
 }
 
-impl Stride {
+impl BinStride {
     fn new(stride: &ColumnarValue) -> Option<Self> {
         let (months, days, nanos) = match stride {
             ColumnarValue::Scalar(ScalarValue::IntervalMonthDayNano(Some(stride))) => {

@@ -116,7 +116,7 @@ fn typed_keys(mut args: Vec<Expr>, schema: &DFSchema) -> Result<(Vec<Expr>, bool
 
 /// The kind of function that replaces an operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Replacement {
+enum OperatorReplacement {
     /// A [`CheckedChain`].
     Arithmetic,
     /// See [`concatenation`].
@@ -127,7 +127,7 @@ enum Replacement {
 fn replacement(
     BinaryExpr { left, op, right }: &BinaryExpr,
     schema: &DFSchema,
-) -> Result<Option<Replacement>> {
+) -> Result<Option<OperatorReplacement>> {
     let divisor = right;
     let (left, right) = (left.get_type(schema)?, right.get_type(schema)?);
     let integers = left.is_integer() && right.is_integer();
@@ -142,9 +142,8 @@ fn replacement(
 
     let is_arithmetic = match op {
         Operator::StringConcat => {
-            return Ok(
-                (left.is_string() && right.is_string()).then_some(Replacement::Concatenation)
-            );
+            return Ok((left.is_string() && right.is_string())
+                .then_some(OperatorReplacement::Concatenation));
         }
         Operator::Plus | Operator::Minus | Operator::Multiply => {
             integers || can_exceed_precision()?
@@ -152,12 +151,16 @@ fn replacement(
         Operator::Divide | Operator::Modulo => floats && !is_nonzero_literal(divisor),
         _ => false,
     };
-    Ok(is_arithmetic.then_some(Replacement::Arithmetic))
+    Ok(is_arithmetic.then_some(OperatorReplacement::Arithmetic))
 }
 
 /// Replaces `a + b - c` by one function. Nested functions would need cubic time, because DataFusion computes the names of all levels again
 /// at each level.
-fn replace_chain(last: BinaryExpr, replaced: Replacement, schema: &DFSchema) -> Result<Expr> {
+fn replace_chain(
+    last: BinaryExpr,
+    replaced: OperatorReplacement,
+    schema: &DFSchema,
+) -> Result<Expr> {
     let (mut ops, mut args) = (vec![last.op], vec![*last.right]);
     let mut left = *last.left;
     loop {
@@ -176,8 +179,8 @@ fn replace_chain(last: BinaryExpr, replaced: Replacement, schema: &DFSchema) -> 
     ops.reverse();
     args.reverse();
     let function = match replaced {
-        Replacement::Arithmetic => CheckedChain::udf(ops),
-        Replacement::Concatenation => concatenation(),
+        OperatorReplacement::Arithmetic => CheckedChain::udf(ops),
+        OperatorReplacement::Concatenation => concatenation(),
     };
     Ok(call(function, args))
 }
@@ -269,8 +272,8 @@ fn compute(op: Operator, left: &dyn Datum, right: &dyn Datum) -> Result<ArrayRef
         Operator::Plus => within_precision(numeric::add(left, right)?),
         Operator::Minus => within_precision(numeric::sub(left, right)?),
         Operator::Multiply => within_precision(numeric::mul(left, right)?),
-        Operator::Divide => refuse_zero(left, right).and_then(|()| numeric::div(left, right)),
-        _ => refuse_zero(left, right).and_then(|()| numeric::rem(left, right)),
+        Operator::Divide => reject_zero(left, right).and_then(|()| numeric::div(left, right)),
+        _ => reject_zero(left, right).and_then(|()| numeric::rem(left, right)),
     }
 }
 
@@ -287,7 +290,7 @@ fn within_precision(values: ArrayRef) -> Result<ArrayRef, ArrowError> {
 }
 
 /// Returns an error if a value that is not null is divided by zero.
-fn refuse_zero(left: &dyn Datum, right: &dyn Datum) -> Result<(), ArrowError> {
+fn reject_zero(left: &dyn Datum, right: &dyn Datum) -> Result<(), ArrowError> {
     let ((left, _), (right, right_is_scalar)) = (left.get(), right.get());
     let is_divided = |row: usize| {
         if right_is_scalar {

@@ -1,4 +1,4 @@
-//! `cast('1e2' as decimal(10, 2))`. DataFusion refuses the exponent, although it reads `1e2` from a file.
+//! `cast('1e2' as decimal(10, 2))`. DataFusion rejects the exponent, although it reads `1e2` from a file.
 
 use super::shared::conversion;
 use arrow::array::{ArrayRef, AsArray, StringViewArray};

@@ -144,9 +144,9 @@ fn items(lists: &ListArray) -> (ArrayRef, UInt64Array) {
 }
 
 /// The offsets and items of lists.
-type Items = (OffsetBuffer<i32>, ArrayRef);
+type ListContents = (OffsetBuffer<i32>, ArrayRef);
 
-fn without(lists: &ListArray, item: &ArrayRef) -> Result<Items> {
+fn without(lists: &ListArray, item: &ArrayRef) -> Result<ListContents> {
     let (items, rows) = items(lists);
     let kept = not(&not_distinct(&items, &take(item, &rows, None)?)?)?;
     let mut start = 0;
@@ -161,7 +161,7 @@ fn without(lists: &ListArray, item: &ArrayRef) -> Result<Items> {
     ))
 }
 
-fn replaced(lists: &ListArray, item: &ArrayRef, replacement: &ArrayRef) -> Result<Items> {
+fn replaced(lists: &ListArray, item: &ArrayRef, replacement: &ArrayRef) -> Result<ListContents> {
     let (items, rows) = items(lists);
     let found = not_distinct(&items, &take(item, &rows, None)?)?;
     let items = zip(&found, &take(replacement, &rows, None)?, &items)?;

@@ -6,7 +6,7 @@
 //! means.
 
 use super::shared::columnar;
-use crate::messages::refused;
+use crate::messages::rejected;
 use arrow::array::timezone::Tz;
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
 use arrow::compute::cast;
@@ -47,7 +47,7 @@ impl From<LocalTimeError> for DataFusionError {
 
 /// Which instant to use for a local time that occurs twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Choice {
+enum AmbiguityChoice {
     Earlier,
     Later,
     /// Neither: it is an error.
@@ -62,7 +62,7 @@ pub(crate) fn at_time_zone() -> Arc<ScalarUDF> {
 
 pub(super) fn parse_zone(name: &str) -> Result<Tz> {
     Tz::from_str(name).or_else(|_| {
-        refused(
+        rejected(
             format!("unknown time zone `{name}`"),
             "write a name such as `'Europe/Paris'`, or an offset such as `'+02:00'`",
         )
@@ -114,14 +114,14 @@ fn to_instant(
     local: i64,
     zone: Tz,
     per_second: i64,
-    choice: Choice,
+    choice: AmbiguityChoice,
 ) -> Result<i64, LocalTimeError> {
     let offset = match (offsets_of(local, zone, per_second)?, choice) {
         (LocalResult::Single(offset), _) => offset,
         // The larger offset leads to the earlier instant.
-        (LocalResult::Ambiguous(a, b), Choice::Earlier) => a.max(b),
-        (LocalResult::Ambiguous(a, b), Choice::Later) => a.min(b),
-        (LocalResult::Ambiguous(..), Choice::Refuse) => return Err(LocalTimeError::Twice),
+        (LocalResult::Ambiguous(a, b), AmbiguityChoice::Earlier) => a.max(b),
+        (LocalResult::Ambiguous(a, b), AmbiguityChoice::Later) => a.min(b),
+        (LocalResult::Ambiguous(..), AmbiguityChoice::Refuse) => return Err(LocalTimeError::Twice),
         (LocalResult::None, _) => return Err(LocalTimeError::Never),
     };
     subtract(local, offset, per_second)
@@ -133,11 +133,11 @@ struct AtTimeZone {
 }
 
 impl AtTimeZone {
-    fn choice(argument: Option<&ScalarValue>) -> Result<Choice> {
+    fn choice(argument: Option<&ScalarValue>) -> Result<AmbiguityChoice> {
         match argument.map(|argument| argument.try_as_str().flatten()) {
-            None => Ok(Choice::Refuse),
-            Some(Some("earlier")) => Ok(Choice::Earlier),
-            Some(Some("later")) => Ok(Choice::Later),
+            None => Ok(AmbiguityChoice::Refuse),
+            Some(Some("earlier")) => Ok(AmbiguityChoice::Earlier),
+            Some(Some("later")) => Ok(AmbiguityChoice::Later),
             Some(_) => {
                 plan_err!("the third argument of `{AT_TIME_ZONE}` must be 'earlier' or 'later'")
             }
@@ -221,7 +221,7 @@ impl ScalarUDFImpl for AtTimeZone {
         };
         let choice = match rest {
             [ColumnarValue::Scalar(choice)] => Self::choice(Some(choice))?,
-            _ => Choice::Refuse,
+            _ => AmbiguityChoice::Refuse,
         };
 
         let is_scalar = matches!(time, ColumnarValue::Scalar(_));

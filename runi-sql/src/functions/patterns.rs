@@ -23,19 +23,19 @@ use std::sync::Arc;
 /// Replaces a function of DataFusion if it is one of these.
 pub(crate) fn with_standard_patterns(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     match function.name() {
-        "regexp_match" | "regexp_replace" => {
-            Arc::new(ScalarUDF::new_from_impl(Pattern { inner: function }))
-        }
+        "regexp_match" | "regexp_replace" => Arc::new(ScalarUDF::new_from_impl(PatternFunction {
+            inner: function,
+        })),
         _ => function,
     }
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Pattern {
+struct PatternFunction {
     inner: Arc<ScalarUDF>,
 }
 
-impl ScalarUDFImpl for Pattern {
+impl ScalarUDFImpl for PatternFunction {
     forward! {
         to self.inner;
         fn name(&self) -> &str;

@@ -168,7 +168,7 @@ pub(crate) fn reads_clock(name: &str) -> bool {
 
 /// All functions by their names and aliases, in lower case.
 #[derive(Debug, Clone)]
-pub struct Functions {
+pub struct FunctionCatalog {
     pub(crate) scalar: FxHashMap<String, Arc<ScalarUDF>>,
     pub(crate) higher_order: FxHashMap<String, Arc<HigherOrderUDF>>,
     pub(crate) aggregate: FxHashMap<String, Arc<AggregateUDF>>,
@@ -177,7 +177,7 @@ pub struct Functions {
     pub(crate) types: Arc<dyn TypePlanner>,
 }
 
-impl Default for Functions {
+impl Default for FunctionCatalog {
     fn default() -> Self {
         let mut functions = SessionStateDefaults::default_scalar_functions();
         functions.extend(changing_all_items(&functions));
@@ -187,14 +187,14 @@ impl Default for Functions {
             .map(bounded)
             .map(with_all_years);
 
-        let mut scalar = by_name(functions.chain(json::Function::all()).collect(), |f| {
+        let mut scalar = by_name(functions.chain(json::JsonOperation::all()).collect(), |f| {
             (f.name().to_owned(), f.aliases().to_vec())
         });
         scalar.insert(AT_TIME_ZONE.to_owned(), at_time_zone());
         // The result of a pipeline must not depend on the version of DataFusion.
         scalar.remove("version");
 
-        let now = Arc::new(ScalarUDF::new_from_impl(Now {
+        let now = Arc::new(ScalarUDF::new_from_impl(NowFunction {
             signature: Signature::nullary(Volatility::Stable),
         }));
         for name in ["now", "current_timestamp"] {
@@ -227,7 +227,7 @@ impl Default for Functions {
     }
 }
 
-impl Functions {
+impl FunctionCatalog {
     /// Adds a function or a step of a plugin. Returns false if its name is taken, because the analyses know functions by their names.
     pub(crate) fn add(&mut self, function: &PluginFunction) -> bool {
         let name = &function.name;
@@ -308,7 +308,7 @@ fn by_name<T>(
 
 /// `now()` returns the start of the run in microseconds, like a `timestamp` in a contract. DataFusion's own `now()` returns nanoseconds.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Now {
+struct NowFunction {
     signature: Signature,
 }
 
@@ -316,7 +316,7 @@ fn utc_micros() -> ArrowType {
     ArrowType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()))
 }
 
-impl ScalarUDFImpl for Now {
+impl ScalarUDFImpl for NowFunction {
     fn name(&self) -> &str {
         "now"
     }
@@ -361,7 +361,7 @@ mod tests {
 
     #[test]
     fn similar_names_come_first() {
-        let functions = Functions::default();
+        let functions = FunctionCatalog::default();
         assert_eq!(
             functions.similar("lwoer", true).first().map(String::as_str),
             Some("lower")
@@ -382,7 +382,7 @@ mod tests {
 
     #[test]
     fn all_listed_functions_exist() {
-        let functions = Functions::default();
+        let functions = FunctionCatalog::default();
         for name in TOTAL.iter().chain(NEVER_FAIL).chain(SIZED).chain(CLOCK) {
             assert!(functions.scalar.contains_key(*name), "{name}");
         }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// How to compute the size of a result from the arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Measure {
+pub(crate) enum SizeFormula {
     /// The length of the text times the number of repetitions.
     Repeat,
     /// The second argument is the length.
@@ -37,42 +37,42 @@ pub(crate) enum Measure {
     Copy,
 }
 
-pub(crate) fn measure(name: &str) -> Option<Measure> {
+pub(crate) fn measure(name: &str) -> Option<SizeFormula> {
     Some(match name {
-        "repeat" => Measure::Repeat,
-        "lpad" | "rpad" => Measure::Pad,
-        "range" => Measure::Series { inclusive: false },
-        "generate_series" => Measure::Series { inclusive: true },
-        "array_repeat" => Measure::Fill,
-        "array_resize" => Measure::Resize,
-        "concat" | "concat_ws" | "array_concat" => Measure::Sum,
-        "replace" => Measure::Replace,
-        "regexp_replace" => Measure::ReplacePattern,
-        "levenshtein" => Measure::Pairs,
+        "repeat" => SizeFormula::Repeat,
+        "lpad" | "rpad" => SizeFormula::Pad,
+        "range" => SizeFormula::Series { inclusive: false },
+        "generate_series" => SizeFormula::Series { inclusive: true },
+        "array_repeat" => SizeFormula::Fill,
+        "array_resize" => SizeFormula::Resize,
+        "concat" | "concat_ws" | "array_concat" => SizeFormula::Sum,
+        "replace" => SizeFormula::Replace,
+        "regexp_replace" => SizeFormula::ReplacePattern,
+        "levenshtein" => SizeFormula::Pairs,
         "lower" | "upper" | "initcap" | "reverse" | "translate" | "encode" | "decode"
-        | "string_to_array" => Measure::Copy,
+        | "string_to_array" => SizeFormula::Copy,
         _ => return None,
     })
 }
 
 /// The arguments of a call.
-pub(crate) struct Arguments<'a> {
+pub(crate) struct CallArguments<'a> {
     args: &'a [ColumnarValue],
-    measured: Vec<Argument>,
+    measured: Vec<ArgumentSizes>,
     limits: SizeLimits,
 }
 
-impl<'a> Arguments<'a> {
+impl<'a> CallArguments<'a> {
     pub(crate) fn new(args: &'a [ColumnarValue], limits: SizeLimits) -> Result<Self> {
         Ok(Self {
             args,
-            measured: args.iter().map(Argument::new).collect::<Result<_>>()?,
+            measured: args.iter().map(ArgumentSizes::new).collect::<Result<_>>()?,
             limits,
         })
     }
 
     /// The size of the result for one row, in bytes. Null arguments have the size 0.
-    pub(crate) fn result_size(&self, measure: Measure, row: usize) -> u64 {
+    pub(crate) fn result_size(&self, measure: SizeFormula, row: usize) -> u64 {
         let length = |at: usize| {
             self.measured
                 .get(at)
@@ -86,9 +86,9 @@ impl<'a> Arguments<'a> {
         let count = |at: usize| number(at).map_or(0, |count| u64::try_from(count).unwrap_or(0));
 
         match measure {
-            Measure::Repeat => length(0).saturating_mul(count(1)),
-            Measure::Pad => count(1),
-            Measure::Series { inclusive } => {
+            SizeFormula::Repeat => length(0).saturating_mul(count(1)),
+            SizeFormula::Pad => count(1),
+            SizeFormula::Series { inclusive } => {
                 let (start, stop, step) = match self.measured.len() {
                     1 => (Some(0), number(0), Some(1)),
                     2 => (number(0), number(1), Some(1)),
@@ -102,12 +102,12 @@ impl<'a> Arguments<'a> {
                     .map_or(0, |steps| u64::try_from(steps).unwrap_or(0));
                 (steps + u64::from(inclusive)).saturating_mul(8)
             }
-            Measure::Fill => length(0).max(1).saturating_mul(count(1)),
-            Measure::Resize => count(1).saturating_mul(8),
-            Measure::Sum => (0..self.measured.len())
+            SizeFormula::Fill => length(0).max(1).saturating_mul(count(1)),
+            SizeFormula::Resize => count(1).saturating_mul(8),
+            SizeFormula::Sum => (0..self.measured.len())
                 .map(length)
                 .fold(0, u64::saturating_add),
-            Measure::Replace => {
+            SizeFormula::Replace => {
                 let (text, from, to) = (length(0), length(1), length(2));
                 let upper_limit = match text.checked_div(from) {
                     Some(matches) => text.saturating_add(matches.saturating_mul(to)),
@@ -119,14 +119,14 @@ impl<'a> Arguments<'a> {
                     self.replaced_size(row).unwrap_or(upper_limit)
                 }
             }
-            Measure::ReplacePattern => {
+            SizeFormula::ReplacePattern => {
                 let (text, to) = (length(0), length(2));
                 // There are at most `text + 1` matches. Each one adds the replacement once, and the groups that it captures are part of the
                 // text.
                 (text + 1).saturating_mul(to + 1)
             }
-            Measure::Pairs => length(0).saturating_mul(length(1)) / 64,
-            Measure::Copy => length(0),
+            SizeFormula::Pairs => length(0).saturating_mul(length(1)) / 64,
+            SizeFormula::Copy => length(0),
         }
     }
 
@@ -151,22 +151,22 @@ impl<'a> Arguments<'a> {
 }
 
 /// The lengths or the numeric values of one argument.
-pub(crate) struct Argument {
+pub(crate) struct ArgumentSizes {
     /// The length in bytes for text and binary values, in items for lists.
     pub(crate) lengths: Option<ArrayRef>,
     /// Bytes per unit of `lengths`.
     unit_size: u64,
-    numbers: Option<Numbers>,
+    numbers: Option<ScaledNumbers>,
     is_scalar: bool,
 }
 
 /// Integers, dates or times. A value multiplied by `unit` is a count or a number of nanoseconds.
-struct Numbers {
+struct ScaledNumbers {
     values: ArrayRef,
     unit: i128,
 }
 
-impl Argument {
+impl ArgumentSizes {
     pub(crate) fn new(arg: &ColumnarValue) -> Result<Self> {
         const DAY: i128 = 86_400_000_000_000;
         let (values, is_scalar) = match arg {
@@ -180,8 +180,8 @@ impl Argument {
             is_scalar,
         };
 
-        let integers = |unit: i128| -> Result<Option<Numbers>> {
-            Ok(Some(Numbers {
+        let integers = |unit: i128| -> Result<Option<ScaledNumbers>> {
+            Ok(Some(ScaledNumbers {
                 values: cast(&values, &ArrowType::Int64)?,
                 unit,
             }))
@@ -198,7 +198,7 @@ impl Argument {
             ty if ty.is_integer() => argument.numbers = integers(1)?,
             ArrowType::Date32 => {
                 let days = cast(&cast(&values, &ArrowType::Int32)?, &ArrowType::Int64)?;
-                argument.numbers = Some(Numbers {
+                argument.numbers = Some(ScaledNumbers {
                     values: days,
                     unit: DAY,
                 });
@@ -212,7 +212,7 @@ impl Argument {
                 })?;
             }
             ArrowType::Interval(IntervalUnit::MonthDayNano) => {
-                argument.numbers = Some(Numbers { values, unit: DAY })
+                argument.numbers = Some(ScaledNumbers { values, unit: DAY })
             }
             _ => {}
         }
@@ -243,7 +243,7 @@ impl Argument {
     }
 
     fn number(&self, row: usize) -> Option<i128> {
-        let Numbers { values, unit } = self.numbers.as_ref()?;
+        let ScaledNumbers { values, unit } = self.numbers.as_ref()?;
         let row = self.index(row);
         if row >= values.len() || values.is_null(row) {
             return None;

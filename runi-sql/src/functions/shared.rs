@@ -61,7 +61,7 @@ pub(super) fn conversion(
     result: ArrowType,
     convert: fn(&ArrayRef) -> Result<ArrayRef>,
 ) -> ScalarUDF {
-    ScalarUDF::new_from_impl(Conversion {
+    ScalarUDF::new_from_impl(ConversionFunction {
         name,
         result,
         convert,
@@ -70,28 +70,28 @@ pub(super) fn conversion(
 }
 
 #[derive(Debug)]
-struct Conversion {
+struct ConversionFunction {
     name: &'static str,
     result: ArrowType,
     convert: fn(&ArrayRef) -> Result<ArrayRef>,
     signature: Signature,
 }
 
-impl PartialEq for Conversion {
+impl PartialEq for ConversionFunction {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
     }
 }
 
-impl Eq for Conversion {}
+impl Eq for ConversionFunction {}
 
-impl Hash for Conversion {
+impl Hash for ConversionFunction {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.name.hash(state);
     }
 }
 
-impl ScalarUDFImpl for Conversion {
+impl ScalarUDFImpl for ConversionFunction {
     fn name(&self) -> &str {
         self.name
     }

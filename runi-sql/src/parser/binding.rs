@@ -2,20 +2,20 @@
 
 use super::dialect::RuniDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
-use runi_model::sql::{Binding, Bindings, SqlError, SqlErrorKind};
+use runi_model::sql::{SqlBinding, SqlBindings, SqlError, SqlErrorKind};
 use runi_model::types::{DataType, TimeUnit};
 
 /// The tokens that replace the parameter `$name`. Errors have no position.
 pub(super) fn parameter_tokens(
     name: &str,
-    bindings: &Bindings,
+    bindings: &SqlBindings,
 ) -> Result<Vec<Token>, Box<SqlError>> {
     match bindings.iter().find(|(bound, _)| bound == name) {
-        Some((_, Binding::Column(name) | Binding::Table(name))) => {
+        Some((_, SqlBinding::Column(name) | SqlBinding::Table(name))) => {
             Ok(vec![Token::make_word(name, Some('"'))])
         }
-        Some((_, Binding::Value { ty, text })) => value_tokens(ty, text.as_deref()),
-        Some((_, Binding::Function(_))) | None => Err(Box::new(SqlError {
+        Some((_, SqlBinding::Value { ty, text })) => value_tokens(ty, text.as_deref()),
+        Some((_, SqlBinding::Function(_))) | None => Err(Box::new(SqlError {
             kind: SqlErrorKind::UnknownParameter {
                 name: name.to_owned(),
             },

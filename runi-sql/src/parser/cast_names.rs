@@ -1,6 +1,6 @@
 //! Expressions that differ only by a cast.
 //!
-//! DataFusion gives `sum(price)` and `sum(cast(price as double))` the same name, and then refuses a query that has both.
+//! DataFusion gives `sum(price)` and `sum(cast(price as double))` the same name, and then rejects a query that has both.
 
 use super::corrections::call;
 use datafusion::common::Result;
@@ -17,7 +17,7 @@ use std::ops::ControlFlow;
 ///
 /// # Errors
 /// When two groups have the same name.
-pub(crate) fn refuse_equal_names(plan: &LogicalPlan) -> Result<()> {
+pub(crate) fn reject_equal_names(plan: &LogicalPlan) -> Result<()> {
     plan.apply_with_subqueries(|plan| {
         if let LogicalPlan::Aggregate(aggregate) = plan {
             validate_unique_names("groups", &aggregate.group_expr)?;

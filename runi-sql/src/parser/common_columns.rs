@@ -25,7 +25,7 @@ pub(crate) fn merge_common_columns(
     query: &mut Query,
     text: &SqlText<'_>,
 ) -> Result<(), Vec<SqlError>> {
-    match VisitMut::visit(query, &mut Merger) {
+    match VisitMut::visit(query, &mut CommonColumnMerger) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(span) => {
             let help = "write `on a.k = b.k`, and select `coalesce(a.k, b.k) as k`";
@@ -38,9 +38,9 @@ pub(crate) fn merge_common_columns(
     }
 }
 
-struct Merger;
+struct CommonColumnMerger;
 
-impl VisitorMut for Merger {
+impl VisitorMut for CommonColumnMerger {
     /// The position of a join that is not clear.
     type Break = Span;
 
@@ -54,7 +54,7 @@ impl VisitorMut for Merger {
             .or_else(|| wrong_in_wildcard(select))
             .map(|join| join.relation.span());
         let mut merged = select.clone();
-        match (Joined::new(&mut merged), wrong) {
+        match (JoinedTables::new(&mut merged), wrong) {
             (Some(joined), _) => {
                 joined.replace_columns(&mut merged);
                 *select = merged;
@@ -121,7 +121,7 @@ fn prefers_right(join: &Join) -> bool {
 }
 
 /// The tables of a join, by their names.
-struct Joined {
+struct JoinedTables {
     tables: Vec<Ident>,
     common: Vec<CommonColumn>,
 }
@@ -133,7 +133,7 @@ struct CommonColumn {
     value: Expr,
 }
 
-impl Joined {
+impl JoinedTables {
     /// Replaces each `using` by `on`. `None` if it is unknown which tables have the columns.
     fn new(select: &mut Select) -> Option<Self> {
         let [from] = select.from.as_mut_slice() else {
@@ -175,7 +175,7 @@ impl Joined {
             JoinConstraint::On(condition) => {
                 let _ = VisitMut::visit(
                     condition,
-                    &mut Replacer {
+                    &mut CommonColumnReplacer {
                         common: &self.common,
                         depth: 0,
                     },
@@ -259,7 +259,7 @@ impl Joined {
         let from = std::mem::take(&mut select.from);
         let _ = VisitMut::visit(
             select,
-            &mut Replacer {
+            &mut CommonColumnReplacer {
                 common: &self.common,
                 depth: 0,
             },
@@ -267,7 +267,7 @@ impl Joined {
         select.from = from;
     }
 
-    /// What `*` stands for. A common column has the place that it has in its first table.
+    /// What `*` stands for. A common column has the position that it has in its first table.
     fn all_columns(&self) -> impl Iterator<Item = SelectItem> {
         self.tables.iter().map(|table| {
             let (mut replaced, mut excluded) = (Vec::new(), Vec::new());
@@ -320,13 +320,13 @@ fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
     }
 }
 
-struct Replacer<'a> {
+struct CommonColumnReplacer<'a> {
     common: &'a [CommonColumn],
     /// The number of sub-queries around an expression. Their tables may have columns with the same names.
     depth: usize,
 }
 
-impl VisitorMut for Replacer<'_> {
+impl VisitorMut for CommonColumnReplacer<'_> {
     type Break = ();
 
     fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<()> {

@@ -115,15 +115,15 @@ fn has_zone(written: &str) -> bool {
 /// - Gives columns with the same name or without a name in the later parts of a union different names. Only those of the first part matter.
 /// - Gives columns with the same name in a subquery different names (see [`repeated_names`](super::repeated_names)).
 pub(crate) fn correct_names(query: &mut ast::Query) {
-    let _ = VisitMut::visit(query, &mut Names { depth: 0 });
+    let _ = VisitMut::visit(query, &mut NameCorrector { depth: 0 });
 }
 
-struct Names {
+struct NameCorrector {
     /// The number of queries around a part.
     depth: usize,
 }
 
-impl VisitorMut for Names {
+impl VisitorMut for NameCorrector {
     type Break = ();
 
     fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {

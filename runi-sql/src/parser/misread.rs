@@ -52,7 +52,7 @@ pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<Sql
         Expr::BinaryOp {
             op: BinaryOperator::BitwiseXor,
             ..
-        } => refuse(
+        } => reject(
             "`^` is not supported",
             range(),
             "write `power(a, b)` for a power, and `(a | b) - (a & b)` for an exclusive or",
@@ -73,7 +73,7 @@ pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<Sql
                 .zip(literal_of(pattern))
                 .map(|(escape, pattern)| with_backslashes(pattern, escape));
             let Some(escaped) = escaped else {
-                return refuse(
+                return reject(
                     "`escape` needs a pattern in quotes",
                     range(),
                     "use `replace` to put a backslash before `%` and `_`",
@@ -148,7 +148,7 @@ fn keep_backslashes(pattern: &mut Expr) {
     }
 }
 
-fn refuse(
+fn reject(
     message: impl Into<String>,
     range: Option<Range<usize>>,
     help: impl Into<String>,
@@ -156,9 +156,9 @@ fn refuse(
     Err(Box::new(not_allowed(message, range, help)))
 }
 
-type Position<'a> = &'a dyn Fn() -> Option<Range<usize>>;
+type LazySpan<'a> = &'a dyn Fn() -> Option<Range<usize>>;
 
-fn check_call(function: &Function, range: Position<'_>) -> Result<(), Box<SqlError>> {
+fn check_call(function: &Function, range: LazySpan<'_>) -> Result<(), Box<SqlError>> {
     let name = function.name.to_string().to_lowercase();
     let literals = || arguments(function).into_iter().map(literal_of);
 
@@ -168,7 +168,7 @@ fn check_call(function: &Function, range: Position<'_>) -> Result<(), Box<SqlErr
             .flatten()
             .map_or(Ok(()), |part| check_part(part, &name, range)),
         "date_trunc" | "datetrunc" => match literals().next().flatten() {
-            Some(unit) if !UNITS.contains(&unit.to_lowercase().as_str()) => refuse(
+            Some(unit) if !UNITS.contains(&unit.to_lowercase().as_str()) => reject(
                 format!("`{name}` has no unit `{unit}`"),
                 range(),
                 format!("use one of {}", UNITS.join(", ")),
@@ -195,7 +195,7 @@ fn check_call(function: &Function, range: Position<'_>) -> Result<(), Box<SqlErr
                             "%Y-%m-%d"
                         }
                     );
-                    refuse(
+                    reject(
                         format!("the format `{format}` has no part of a date"),
                         range(),
                         help,
@@ -209,7 +209,7 @@ fn check_call(function: &Function, range: Position<'_>) -> Result<(), Box<SqlErr
 }
 
 /// Rejects `range between interval '-1 day' preceding and …`, which DataFusion runs with frames that end before they start.
-fn check_frame(function: &Function, range: Position<'_>) -> Result<(), Box<SqlError>> {
+fn check_frame(function: &Function, range: LazySpan<'_>) -> Result<(), Box<SqlError>> {
     let Some(WindowType::WindowSpec(WindowSpec {
         window_frame: Some(frame),
         ..
@@ -239,12 +239,12 @@ fn check_frame(function: &Function, range: Position<'_>) -> Result<(), Box<SqlEr
     {
         let help =
             "use `preceding` for rows before the current one, and `following` for rows after it";
-        return refuse("the limits of a window cannot be negative", range(), help);
+        return reject("the limits of a window cannot be negative", range(), help);
     }
     Ok(())
 }
 
-fn check_part(part: &str, function: &str, range: Position<'_>) -> Result<(), Box<SqlError>> {
+fn check_part(part: &str, function: &str, range: LazySpan<'_>) -> Result<(), Box<SqlError>> {
     let part = part.to_lowercase();
     let is_known = match IntervalUnit::from_str(&part) {
         Ok(unit) => !matches!(unit, IntervalUnit::Century | IntervalUnit::Decade),
@@ -257,7 +257,7 @@ fn check_part(part: &str, function: &str, range: Position<'_>) -> Result<(), Box
         "use year, month, week, day, hour, minute, second, or one of {}",
         OTHER_PARTS.join(", ")
     );
-    refuse(format!("`{function}` has no part `{part}`"), range(), help)
+    reject(format!("`{function}` has no part `{part}`"), range(), help)
 }
 
 fn arguments(function: &Function) -> Vec<&Expr> {

@@ -10,15 +10,15 @@ use std::ops::ControlFlow;
 
 /// Writes out all windows that extend a named one in a way that SQL allows. The others keep the name.
 pub(super) fn extend_windows(query: &mut Query) {
-    let _ = VisitMut::visit(query, &mut Extender { named: Vec::new() });
+    let _ = VisitMut::visit(query, &mut WindowExtender { named: Vec::new() });
 }
 
-struct Extender {
+struct WindowExtender {
     /// The named windows of each enclosing `select`.
     named: Vec<Vec<(String, WindowSpec)>>,
 }
 
-impl VisitorMut for Extender {
+impl VisitorMut for WindowExtender {
     type Break = ();
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {

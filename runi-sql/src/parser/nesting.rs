@@ -3,7 +3,7 @@
 //! There are three limits, which are checked before the planner could exhaust the stack or the memory:
 //!
 //! * A long chain of operators becomes a deep syntax tree.
-//! * The planner copies the plan of a `with` query to every place that reads it. A long chain of such queries becomes a deep plan, and if
+//! * The planner copies the plan of a `with` query to every position that reads it. A long chain of such queries becomes a deep plan, and if
 //!   each one reads the previous one twice, the plan doubles with every query.
 //! * The optimizer replaces `coalesce(x, y)` by a `case` that contains `x` twice, so an expression doubles with each nested call.
 
@@ -48,7 +48,7 @@ pub(crate) fn with_stack<T>(plan: impl FnOnce() -> T) -> T {
 }
 
 /// Returns an error if a chain of operators is too long.
-pub(crate) fn refuse_long_chains(text: &SqlText<'_>) -> Result<(), Vec<SqlError>> {
+pub(crate) fn reject_long_chains(text: &SqlText<'_>) -> Result<(), Vec<SqlError>> {
     // For each open parenthesis: the operators since the last comma or clause, and the set operations.
     let mut open = vec![(0_usize, 0_usize)];
     // The sum of all numbers in `open`.
@@ -151,7 +151,7 @@ impl TokenRole {
 }
 
 /// Returns an error if an expression would become too large when the optimizer copies its parts, or if it names a deeply nested type.
-pub(crate) fn refuse_many_copies<T: Visit>(
+pub(crate) fn reject_many_copies<T: Visit>(
     parsed: &T,
     text: &SqlText<'_>,
 ) -> Result<(), Vec<SqlError>> {
@@ -246,7 +246,7 @@ fn is_copied(expr: &ast::Expr) -> bool {
 }
 
 /// Returns an error if a query is too deep or too large to plan.
-pub(crate) fn refuse_deep_query(
+pub(crate) fn reject_deep_query(
     query: &ast::Query,
     text: &SqlText<'_>,
 ) -> Result<(), Vec<SqlError>> {

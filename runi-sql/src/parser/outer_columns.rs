@@ -19,7 +19,7 @@ const ANY_SCHEMA: &str = "\u{1f}";
 /// not be changed: its subqueries read the fields of their own columns.
 pub(crate) fn with_outer_columns(query: &Query) -> Option<Query> {
     let mut query = query.clone();
-    let mut writer = Writer {
+    let mut writer = OuterColumnQualifier {
         tables: Vec::new(),
         queries: 0,
         changed: false,
@@ -28,14 +28,14 @@ pub(crate) fn with_outer_columns(query: &Query) -> Option<Query> {
     writer.changed.then_some(query)
 }
 
-struct Writer {
+struct OuterColumnQualifier {
     /// The tables of each enclosing query and `select`, innermost last.
     tables: Vec<Vec<String>>,
     queries: usize,
     changed: bool,
 }
 
-impl VisitorMut for Writer {
+impl VisitorMut for OuterColumnQualifier {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {

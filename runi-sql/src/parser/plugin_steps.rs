@@ -6,24 +6,24 @@ use crate::messages::not_allowed;
 use crate::plugin::function::sql_name;
 use datafusion::sql::sqlparser::keywords::{Keyword, RESERVED_FOR_TABLE_ALIAS};
 use datafusion::sql::sqlparser::tokenizer::{Span, Token, TokenWithSpan, Tokenizer};
-use runi_model::ir::{Gives, PluginFunction, Typed};
-use runi_model::sql::{Bindings, SqlError};
+use runi_model::ir::{PluginFunction, PluginReturn, TypedNames};
+use runi_model::sql::{SqlBindings, SqlError};
 use std::ops::Range;
 
 /// The column with a whole row.
 const ROW: &str = "\"row of a step\"";
 
-/// `range` finds the place of a token in the text.
+/// `range` finds the position of a token in the text.
 pub(super) fn expand(
     tokens: &mut Vec<TokenWithSpan>,
-    bindings: &Bindings,
+    bindings: &SqlBindings,
     range: impl Fn(Span) -> Range<usize>,
 ) -> Result<(), Box<SqlError>> {
     for step in bindings
         .iter()
         .filter_map(|(_, binding)| binding.function())
     {
-        let Gives::Rows { needs, columns } = &step.gives else {
+        let PluginReturn::Rows { needs, columns } = &step.gives else {
             continue;
         };
         tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
@@ -87,8 +87,8 @@ fn expects_table(before: &[TokenWithSpan]) -> bool {
 /// The number of tokens of the call at the start, and what replaces them. `None` if its first argument is not a name.
 fn replacement(
     step: &PluginFunction,
-    needs: &Typed,
-    columns: &Typed,
+    needs: &TypedNames,
+    columns: &TypedNames,
     call: &[TokenWithSpan],
 ) -> Option<(usize, Vec<TokenWithSpan>)> {
     let [

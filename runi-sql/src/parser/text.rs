@@ -8,7 +8,7 @@ use super::common_columns::merge_common_columns;
 use super::corrections::{apply_standard, correct_names};
 use super::dialect::RuniDialect;
 use super::named_windows::extend_windows;
-use super::nesting::{refuse_long_chains, refuse_many_copies};
+use super::nesting::{reject_long_chains, reject_many_copies};
 use crate::messages::{lower_first, not_allowed, syntax};
 use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::keywords::Keyword;
@@ -16,7 +16,7 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{
     Location, Span, Token, TokenWithSpan, Tokenizer, Word,
 };
-use runi_model::sql::{Bindings, SqlError};
+use runi_model::sql::{SqlBindings, SqlError};
 use runi_model::types::DataType;
 use std::ops::Range;
 
@@ -31,7 +31,7 @@ pub(crate) struct SqlText<'a> {
 }
 
 impl<'a> SqlText<'a> {
-    pub(crate) fn new(text: &'a str, bindings: &Bindings) -> Result<Self, Vec<SqlError>> {
+    pub(crate) fn new(text: &'a str, bindings: &SqlBindings) -> Result<Self, Vec<SqlError>> {
         let tokens = Tokenizer::new(&RuniDialect::default(), text)
             .tokenize_with_location()
             .map_err(|error| {
@@ -113,7 +113,7 @@ impl<'a> SqlText<'a> {
             )]);
         }
 
-        refuse_long_chains(self)?;
+        reject_long_chains(self)?;
         let dialect = RuniDialect::default();
         let mut parser = self.parser(&dialect);
         let mut expr = parser
@@ -121,7 +121,7 @@ impl<'a> SqlText<'a> {
             .map_err(|error| vec![self.parse_error(&error)])?;
         self.expect_end(&mut parser)?;
 
-        refuse_many_copies(&expr, self)?;
+        reject_many_copies(&expr, self)?;
         apply_standard(&mut expr, self)?;
         Ok(expr)
     }
@@ -142,7 +142,7 @@ impl<'a> SqlText<'a> {
             )]);
         }
 
-        refuse_long_chains(self)?;
+        reject_long_chains(self)?;
         let dialect = RuniDialect::default();
         let mut parser = self.parser(&dialect);
         let mut query = parser
@@ -150,7 +150,7 @@ impl<'a> SqlText<'a> {
             .map_err(|error| vec![self.parse_error(&error)])?;
         self.expect_end(&mut parser)?;
 
-        refuse_many_copies(query.as_ref(), self)?;
+        reject_many_copies(query.as_ref(), self)?;
         extend_windows(&mut query);
         correct_names(&mut query);
         apply_standard(&mut *query, self)?;
@@ -471,7 +471,7 @@ fn is_keyword(token: &Token, keyword: Keyword) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use runi_model::sql::{Binding, SqlErrorKind};
+    use runi_model::sql::{SqlBinding, SqlErrorKind};
 
     #[test]
     fn offsets_count_characters_and_lines() {
@@ -486,7 +486,7 @@ mod tests {
         let text = Some("1); drop table x --".to_owned());
         let bindings = vec![(
             "p".to_owned(),
-            Binding::Value {
+            SqlBinding::Value {
                 ty: DataType::String,
                 text,
             },

@@ -18,7 +18,7 @@ use datafusion::logical_expr::{
 };
 use runi_formats::plugin::rows::{cast, conform, decode, encode, fits, wrong};
 use runi_io::types::{from_arrow, to_arrow, type_name};
-use runi_model::ir::{Gives, PluginFunction, Typed};
+use runi_model::ir::{PluginFunction, PluginReturn, TypedNames};
 use runi_model::types::DataType;
 use runi_plugin::{PluginError, PluginFailure, PluginRequest};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use std::sync::Arc;
 struct NotRunning;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Function {
+struct PluginUdf {
     name: String,
     declared: PluginFunction,
     signature: Signature,
@@ -39,8 +39,8 @@ struct Function {
 /// other name begins with `_`.
 pub(crate) fn sql_name(function: &PluginFunction) -> String {
     match function.gives {
-        Gives::Value(_) => function.name.clone(),
-        Gives::Rows { .. } => format!("_{}", function.name),
+        PluginReturn::Value(_) => function.name.clone(),
+        PluginReturn::Rows { .. } => format!("_{}", function.name),
     }
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn udf(declared: &PluginFunction) -> Arc<ScalarUDF> {
     let documentation = Documentation::builder(DocSection::default(), "", declared.usage()).build();
     // A check computes the constants of immutable functions, and a plugin must not run then.
     let signature = Signature::user_defined(Volatility::Stable);
-    Arc::new(ScalarUDF::new_from_impl(Function {
+    Arc::new(ScalarUDF::new_from_impl(PluginUdf {
         name: sql_name(declared),
         declared: declared.clone(),
         signature,
@@ -57,7 +57,7 @@ pub(crate) fn udf(declared: &PluginFunction) -> Arc<ScalarUDF> {
 }
 
 pub(crate) fn is_of_plugin(function: &ScalarUDF) -> bool {
-    function.inner().downcast_ref::<Function>().is_some()
+    function.inner().downcast_ref::<PluginUdf>().is_some()
 }
 
 /// Whether an argument becomes a parameter without a cast.
@@ -65,17 +65,17 @@ fn accepts(declared: &DataType, given: &ArrowType) -> bool {
     from_arrow(given).is_some_and(|given| fits(&given, declared))
 }
 
-fn fields(columns: &Typed) -> Fields {
+fn fields(columns: &TypedNames) -> Fields {
     columns
         .iter()
         .map(|(name, ty)| Field::new(name, to_arrow(ty), true))
         .collect()
 }
 
-impl Function {
+impl PluginUdf {
     fn check_types<'t>(
         &self,
-        declared: &Typed,
+        declared: &TypedNames,
         given: impl ExactSizeIterator<Item = &'t ArrowType>,
     ) -> Result<()> {
         let usage = self.declared.usage();
@@ -144,8 +144,8 @@ impl Function {
         &self,
         calls: &PluginCalls,
         arguments: &[ArrayRef],
-        needs: &Typed,
-        columns: &Typed,
+        needs: &TypedNames,
+        columns: &TypedNames,
     ) -> Result<ArrayRef> {
         let list = arguments
             .first()
@@ -216,7 +216,7 @@ fn sorted(rows: &RecordBatch) -> Result<RecordBatch> {
     Ok(take_record_batch(rows, &UInt32Array::from(order))?)
 }
 
-impl ScalarUDFImpl for Function {
+impl ScalarUDFImpl for PluginUdf {
     fn name(&self) -> &str {
         &self.name
     }
@@ -231,7 +231,7 @@ impl ScalarUDFImpl for Function {
 
     /// [`ScalarUDFImpl::return_type`] reports what does not fit, because DataFusion would replace the message here.
     fn coerce_types(&self, given: &[ArrowType]) -> Result<Vec<ArrowType>> {
-        let rows = usize::from(matches!(self.declared.gives, Gives::Rows { .. }));
+        let rows = usize::from(matches!(self.declared.gives, PluginReturn::Rows { .. }));
         let coerced = |(at, given): (usize, &ArrowType)| match at
             .checked_sub(rows)
             .and_then(|at| self.declared.takes.get(at))
@@ -244,10 +244,10 @@ impl ScalarUDFImpl for Function {
 
     fn return_type(&self, given: &[ArrowType]) -> Result<ArrowType> {
         match (&self.declared.gives, given) {
-            (Gives::Value(ty), given) => self
+            (PluginReturn::Value(ty), given) => self
                 .check_types(&self.declared.takes, given.iter())
                 .map(|()| to_arrow(ty)),
-            (Gives::Rows { needs, columns }, [ArrowType::List(row), parameters @ ..]) => {
+            (PluginReturn::Rows { needs, columns }, [ArrowType::List(row), parameters @ ..]) => {
                 let ArrowType::Struct(row) = row.data_type() else {
                     return plan_err!("a step needs rows");
                 };
@@ -257,7 +257,7 @@ impl ScalarUDFImpl for Function {
                     columns.clone(),
                 )))))
             }
-            (Gives::Rows { .. }, _) => plan_err!("a step needs rows"),
+            (PluginReturn::Rows { .. }, _) => plan_err!("a step needs rows"),
         }
     }
 
@@ -270,8 +270,10 @@ impl ScalarUDFImpl for Function {
             .map(|argument| argument.to_array(args.number_rows))
             .collect::<Result<Vec<_>>>()?;
         Ok(ColumnarValue::Array(match &self.declared.gives {
-            Gives::Value(ty) => self.values(calls, arguments, ty)?,
-            Gives::Rows { needs, columns } => self.rows(calls, &arguments, needs, columns)?,
+            PluginReturn::Value(ty) => self.values(calls, arguments, ty)?,
+            PluginReturn::Rows { needs, columns } => {
+                self.rows(calls, &arguments, needs, columns)?
+            }
         }))
     }
 }

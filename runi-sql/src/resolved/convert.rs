@@ -1,7 +1,8 @@
 //! Converts DataFusion's plans after type coercion.
 
 use super::{
-    Aggregate, JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey, Unsupported, Window,
+    AggregateCall, JoinKind, OverClause, Relation, RelationKind, Scalar, ScalarKind, SortKey,
+    Unsupported,
 };
 use crate::check::assertion::with_count_columns;
 use crate::check::expr::plan_expr;
@@ -10,7 +11,7 @@ use crate::engine::DataFusionEngine;
 use crate::messages::clean;
 use crate::parser::nesting::with_stack;
 use crate::rewrite::guarded::can_fail;
-use crate::rewrite::small_groups::leave_out;
+use crate::rewrite::small_groups::suppress_small_groups;
 use arrow::datatypes::DataType as ArrowType;
 use arrow::util::display::array_value_to_string;
 use datafusion::common::{DFSchema, NullEquality, ScalarValue};
@@ -24,18 +25,18 @@ use datafusion::sql::sqlparser::ast;
 use runi_io::types::{canonical_layout, from_arrow, to_typed_schema};
 use runi_model::ir::QueryNode;
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Bindings, SqlError};
+use runi_model::sql::{SqlBindings, SqlError};
 use runi_model::types::DataType;
 use std::fmt::Display;
 use std::sync::Arc;
 
-type Converted<T> = Result<T, Unsupported>;
+type ResolveResult<T> = Result<T, Unsupported>;
 
 /// Resolves an expression over one row of `input`.
 ///
 /// # Errors
 /// When the SQL is invalid, or has a construct that the tree cannot represent.
-pub fn resolve_expr(sql: &str, input: &Schema, bindings: &Bindings) -> Converted<Scalar> {
+pub fn resolve_expr(sql: &str, input: &Schema, bindings: &SqlBindings) -> ResolveResult<Scalar> {
     DataFusionEngine::shared()
         .with_text(sql, bindings, |engine, text| {
             Ok(resolve_ast(engine, text.parse_expr()?, input))
@@ -47,7 +48,7 @@ pub fn resolve_expr(sql: &str, input: &Schema, bindings: &Bindings) -> Converted
 ///
 /// # Errors
 /// As [`resolve_expr`].
-pub fn resolve_assertion(sql: &str) -> Converted<(Scalar, Vec<(String, String)>)> {
+pub fn resolve_assertion(sql: &str) -> ResolveResult<(Scalar, Vec<(String, String)>)> {
     with_stack(|| {
         let (ast, counts) = with_count_columns(sql).map_err(invalid)?;
         let column = |index: usize| Column {
@@ -72,16 +73,16 @@ pub fn resolve_assertion(sql: &str) -> Converted<(Scalar, Vec<(String, String)>)
 ///
 /// # Errors
 /// As [`resolve_expr`].
-pub fn resolve_query(query: &QueryNode, views: &[(String, Schema)]) -> Converted<Relation> {
+pub fn resolve_query(query: &QueryNode, views: &[(String, Schema)]) -> ResolveResult<Relation> {
     let engine = DataFusionEngine::shared();
     let mut plan = engine
         .plan(&query.sql, views, &query.bindings)
         .map_err(invalid)?;
     with_stack(|| {
         if let Some(floor) = &query.min_group {
-            plan = leave_out(plan, floor, &Arc::default()).map_err(failed)?;
+            plan = suppress_small_groups(plan, floor, &Arc::default()).map_err(failed)?;
         }
-        let scope = Scope {
+        let scope = ResolveScope {
             schema: &DFSchema::empty(),
             outer: None,
             min_group: query.min_group.as_ref().map(|floor| floor.size),
@@ -90,10 +91,10 @@ pub fn resolve_query(query: &QueryNode, views: &[(String, Schema)]) -> Converted
     })
 }
 
-fn resolve_ast(engine: &DataFusionEngine, ast: ast::Expr, input: &Schema) -> Converted<Scalar> {
+fn resolve_ast(engine: &DataFusionEngine, ast: ast::Expr, input: &Schema) -> ResolveResult<Scalar> {
     let schema = DFSchema::try_from(to_typed_schema(input)).map_err(failed)?;
     let expr = plan_expr(engine, ast, &schema).map_err(failed)?;
-    Scope {
+    ResolveScope {
         schema: &schema,
         outer: None,
         min_group: None,
@@ -121,14 +122,14 @@ fn plain_type(ty: &ArrowType) -> DataType {
 
 /// The columns that an expression can read.
 #[derive(Clone, Copy)]
-struct Scope<'a> {
+struct ResolveScope<'a> {
     schema: &'a DFSchema,
-    outer: Option<&'a Scope<'a>>,
+    outer: Option<&'a ResolveScope<'a>>,
     min_group: Option<u64>,
 }
 
-impl Scope<'_> {
-    fn relation(&self, plan: &LogicalPlan) -> Converted<Relation> {
+impl ResolveScope<'_> {
+    fn relation(&self, plan: &LogicalPlan) -> ResolveResult<Relation> {
         let schema = match plan.inputs().as_slice() {
             [input] => input.schema().as_ref().clone(),
             [left, right] if matches!(plan, LogicalPlan::Join(_)) => {
@@ -136,7 +137,7 @@ impl Scope<'_> {
             }
             inputs => merge_schema(inputs),
         };
-        let scope = Scope {
+        let scope = ResolveScope {
             schema: &schema,
             ..*self
         };
@@ -152,7 +153,7 @@ impl Scope<'_> {
                     .values
                     .iter()
                     .map(|row| scope.all(row))
-                    .collect::<Converted<_>>()?,
+                    .collect::<ResolveResult<_>>()?,
             ),
             LogicalPlan::SubqueryAlias(alias) => {
                 RelationKind::Alias(input(&alias.input)?, alias.alias.table().to_owned())
@@ -190,7 +191,7 @@ impl Scope<'_> {
                     .inputs
                     .iter()
                     .map(|part| self.relation(part))
-                    .collect::<Converted<_>>()?,
+                    .collect::<ResolveResult<_>>()?,
             ),
             LogicalPlan::Distinct(Distinct::On(_)) => {
                 return Err(Unsupported::new("`distinct on`"));
@@ -216,7 +217,7 @@ impl Scope<'_> {
         join: &Join,
         left: Box<Relation>,
         right: Box<Relation>,
-    ) -> Converted<RelationKind> {
+    ) -> ResolveResult<RelationKind> {
         let kind = match join.join_type {
             JoinType::Inner => JoinKind::Inner,
             JoinType::Left => JoinKind::Left,
@@ -244,11 +245,11 @@ impl Scope<'_> {
         ))
     }
 
-    fn all<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>) -> Converted<Vec<Scalar>> {
+    fn all<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>) -> ResolveResult<Vec<Scalar>> {
         exprs.into_iter().map(|expr| self.scalar(expr)).collect()
     }
 
-    fn keys(&self, keys: &[SortExpr]) -> Converted<Vec<SortKey>> {
+    fn keys(&self, keys: &[SortExpr]) -> ResolveResult<Vec<SortKey>> {
         keys.iter()
             .map(|key| {
                 Ok(SortKey {
@@ -260,7 +261,7 @@ impl Scope<'_> {
             .collect()
     }
 
-    fn scalar(&self, expr: &Expr) -> Converted<Scalar> {
+    fn scalar(&self, expr: &Expr) -> ResolveResult<Scalar> {
         if matches!(expr, Expr::GroupingSet(_)) {
             return Err(Unsupported::new("`rollup`, `cube` or `grouping sets`"));
         }
@@ -290,7 +291,7 @@ impl Scope<'_> {
             }
         };
         let inner = |plan: &LogicalPlan| {
-            Scope {
+            ResolveScope {
                 outer: Some(self),
                 ..*self
             }
@@ -401,7 +402,7 @@ impl Scope<'_> {
         })
     }
 
-    fn outer_column(&self, column: &datafusion::common::Column) -> Converted<ScalarKind> {
+    fn outer_column(&self, column: &datafusion::common::Column) -> ResolveResult<ScalarKind> {
         let mut scopes = std::iter::successors(self.outer, |scope| scope.outer).zip(1..);
         let found = scopes
             .find_map(|(scope, depth)| Some((depth, scope.schema.maybe_index_of_column(column)?)));
@@ -410,7 +411,7 @@ impl Scope<'_> {
         Ok(ScalarKind::Column { depth, index })
     }
 
-    fn case(&self, case: &Case) -> Converted<ScalarKind> {
+    fn case(&self, case: &Case) -> ResolveResult<ScalarKind> {
         let arm = |(when, then): &(Box<Expr>, Box<Expr>)| {
             let when = case.expr.as_deref().map_or_else(
                 || when.as_ref().clone(),
@@ -422,19 +423,19 @@ impl Scope<'_> {
             .when_then_expr
             .iter()
             .map(arm)
-            .collect::<Converted<_>>()?;
+            .collect::<ResolveResult<_>>()?;
         let otherwise = self.all(case.else_expr.as_deref())?.pop();
         Ok(ScalarKind::Case(arms, otherwise.map(Box::new)))
     }
 
-    fn aggregate_call(&self, function: &AggregateFunction) -> Converted<ScalarKind> {
+    fn aggregate_call(&self, function: &AggregateFunction) -> ResolveResult<ScalarKind> {
         let (name, call) = (function.func.name().to_owned(), &function.params);
         let (args, filter) = (
             self.all(&call.args)?,
             self.all(call.filter.as_deref())?.pop(),
         );
         let order = self.keys(&call.order_by)?;
-        Ok(ScalarKind::Aggregate(Box::new(Aggregate {
+        Ok(ScalarKind::Aggregate(Box::new(AggregateCall {
             name,
             args,
             distinct: call.distinct,
@@ -444,14 +445,14 @@ impl Scope<'_> {
         })))
     }
 
-    fn window_call(&self, function: &WindowFunction) -> Converted<ScalarKind> {
+    fn window_call(&self, function: &WindowFunction) -> ResolveResult<ScalarKind> {
         let (name, call) = (function.fun.name().to_owned(), &function.params);
         let (start, end) = (
             bound(&call.window_frame.start_bound)?,
             bound(&call.window_frame.end_bound)?,
         );
         let frame = format!("{} between {start} and {end}", call.window_frame.units).to_lowercase();
-        let over = Some(Window {
+        let over = Some(OverClause {
             partition: self.all(&call.partition_by)?,
             order: self.keys(&call.order_by)?,
             frame,
@@ -461,7 +462,7 @@ impl Scope<'_> {
             self.all(&call.args)?,
             self.all(call.filter.as_deref())?.pop(),
         );
-        Ok(ScalarKind::Aggregate(Box::new(Aggregate {
+        Ok(ScalarKind::Aggregate(Box::new(AggregateCall {
             name,
             args,
             distinct: call.distinct,
@@ -472,7 +473,7 @@ impl Scope<'_> {
     }
 }
 
-fn literal(value: &ScalarValue) -> Converted<ScalarKind> {
+fn literal(value: &ScalarValue) -> ResolveResult<ScalarKind> {
     Ok(ScalarKind::Literal(match value {
         _ if value.is_null() => None,
         ScalarValue::IntervalMonthDayNano(Some(interval)) if interval.nanoseconds % 1000 == 0 => {
@@ -496,7 +497,7 @@ fn literal(value: &ScalarValue) -> Converted<ScalarKind> {
     }))
 }
 
-fn bound(bound: &WindowFrameBound) -> Converted<String> {
+fn bound(bound: &WindowFrameBound) -> ResolveResult<String> {
     let (offset, side) = match bound {
         WindowFrameBound::CurrentRow => return Ok("current row".to_owned()),
         WindowFrameBound::Preceding(offset) => (offset, "preceding"),

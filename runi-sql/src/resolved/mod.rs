@@ -51,24 +51,24 @@ pub enum ScalarKind {
     /// The conditions with their results, and the result for all other rows.
     Case(Vec<(Scalar, Scalar)>, Option<Box<Scalar>>),
     /// An aggregate or a window function.
-    Aggregate(Box<Aggregate>),
+    Aggregate(Box<AggregateCall>),
     Exists(Box<Relation>),
     In(Box<Scalar>, Box<Relation>),
     Subquery(Box<Relation>),
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Aggregate {
+pub struct AggregateCall {
     pub name: String,
     pub args: Vec<Scalar>,
     pub distinct: bool,
     pub filter: Option<Scalar>,
     pub order: Vec<SortKey>,
-    pub over: Option<Window>,
+    pub over: Option<OverClause>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Window {
+pub struct OverClause {
     pub partition: Vec<Scalar>,
     pub order: Vec<SortKey>,
     /// Such as `rows between 2 preceding and current row`.

@@ -35,7 +35,7 @@ const UNIFORM: &[&str] = &["coalesce", "nullif", "greatest", "least", "nvl", "nv
 /// # Errors
 /// When the expression combines text with a number, or a date with hours.
 pub(crate) fn coerce_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
-    refuse_mixed_types(&expr, schema)?;
+    reject_mixed_types(&expr, schema)?;
     Ok(with_right_values(unify_operands(expr, schema)?.data, schema)?.data)
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn coerce_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
 /// When an expression combines text with a number, or a date with hours.
 pub(crate) fn coerce_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = unify_inputs(plan)?;
-    visit_expressions(&plan, refuse_mixed_types)?;
+    visit_expressions(&plan, reject_mixed_types)?;
     split_windows(rewrite_expressions(plan, |expr, schema| {
         unify_operands(expr, schema)?.transform_data(|expr| with_right_values(expr, schema))
     })?)
@@ -100,7 +100,7 @@ fn unify_inputs(plan: LogicalPlan) -> Result<LogicalPlan> {
             ))
         }
         LogicalPlan::Unnest(unnest) => {
-            json::refuse_unnest(&unnest).map(|()| Transformed::no(LogicalPlan::Unnest(unnest)))
+            json::reject_unnest(&unnest).map(|()| Transformed::no(LogicalPlan::Unnest(unnest)))
         }
         other => Ok(Transformed::no(other)),
     })?;
@@ -144,7 +144,7 @@ fn dates_to_timestamps(
     Ok(Transformed::yes(Arc::new(plan)))
 }
 
-fn refuse_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
+fn reject_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
     expr.apply(|expr| {
         if let Expr::BinaryExpr(BinaryExpr {
             left,
@@ -185,7 +185,7 @@ fn refuse_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
             // Other expressions do not always ask for the type of their parts.
             Expr::ScalarFunction(function)
                 if function.name() == "get_field"
-                    || json::Function::of(&function.func).is_some() =>
+                    || json::JsonOperation::of(&function.func).is_some() =>
             {
                 return expr.get_type(schema).map(|_| TreeNodeRecursion::Continue);
             }

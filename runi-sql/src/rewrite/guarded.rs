@@ -2,7 +2,7 @@
 //!
 //! DataFusion does not guarantee this, for two reasons:
 //!
-//! * Its simplifier changes `a and (b and a)` to `b and a`, so `a` no longer protects `b`. [`Simplifier`] therefore hides parts that can
+//! * Its simplifier changes `a and (b and a)` to `b and a`, so `a` no longer protects `b`. [`GuardedSimplifier`] therefore hides parts that can
 //!   fail from it.
 //! * It skips the right side of an operator only if the left side decides in every row of the batch. [`guard`] therefore adds a `case`,
 //!   which decides per row.
@@ -26,14 +26,14 @@ pub(crate) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
 }
 
 /// Simplifies expressions, but does not change when their parts are evaluated.
-pub(crate) struct Simplifier {
+pub(crate) struct GuardedSimplifier {
     schema: Arc<DFSchema>,
     options: Arc<ConfigOptions>,
     now: DateTime<Utc>,
     whole: ExprSimplifier,
 }
 
-impl Simplifier {
+impl GuardedSimplifier {
     pub(crate) fn new(
         schema: &Arc<DFSchema>,
         options: &Arc<ConfigOptions>,

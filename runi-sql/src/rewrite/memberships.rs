@@ -5,7 +5,7 @@
 //!
 //! DataFusion has no such joins for selected columns, so these count the matching rows instead.
 
-use crate::messages::{CORRELATED, USE_JOIN, refused};
+use crate::messages::{CORRELATED, USE_JOIN, rejected};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, DFSchema, ExprSchema, Result};
 use datafusion::functions_aggregate::count::count_all;
@@ -26,7 +26,7 @@ pub(crate) fn rewrite_memberships(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| match plan {
         LogicalPlan::Filter(filter) if has_subquery(&filter.predicate) => {
             let schema = Arc::clone(filter.input.schema());
-            let predicate = Truth {
+            let predicate = ConditionRewriter {
                 schema: &schema,
                 counts: false,
             }
@@ -42,7 +42,7 @@ pub(crate) fn rewrite_memberships(plan: LogicalPlan) -> Result<LogicalPlan> {
             let columns = projection.expr.into_iter().map(|expr| {
                 let name = names.save(&expr);
                 Ok(name.restore(
-                    Truth {
+                    ConditionRewriter {
                         schema: &schema,
                         counts: true,
                     }
@@ -71,13 +71,13 @@ fn has_subquery(expr: &Expr) -> bool {
 }
 
 /// Rewrites conditions over the rows of a schema.
-struct Truth<'a> {
+struct ConditionRewriter<'a> {
     schema: &'a DFSchema,
     /// Whether to count rows instead of asking whether they exist.
     counts: bool,
 }
 
-impl Truth<'_> {
+impl ConditionRewriter<'_> {
     /// A condition that is true exactly if `expr` has this value. `alone` means that the whole filter is a chain of `and` with it.
     fn of(&self, expr: Expr, value: bool, alone: bool) -> Result<Expr> {
         if !has_subquery(&expr) {
@@ -112,7 +112,7 @@ impl Truth<'_> {
                 Ok(lit(negated != value))
             }
             Expr::Exists(Exists { subquery, negated }) => {
-                refuse_lost_rows(&subquery)?;
+                reject_lost_rows(&subquery)?;
                 self.exists(&subquery, None, negated != value)
             }
             Expr::InSubquery(InSubquery {
@@ -129,7 +129,7 @@ impl Truth<'_> {
                 (SetQuantifier::Any, _) => self.any(*expr, op, subquery, value, alone),
                 // `x < all (…)` is the opposite of `x >= any (…)`.
                 (SetQuantifier::All, Some(op)) => self.any(*expr, op, subquery, !value, alone),
-                (SetQuantifier::All, None) => refused(
+                (SetQuantifier::All, None) => rejected(
                     format!("`{op}` cannot be used with `all`"),
                     "write `not exists (…)` with the opposite condition",
                 ),
@@ -192,7 +192,7 @@ impl Truth<'_> {
             return Ok(if value { comparison } else { not(comparison) });
         }
 
-        refuse_lost_rows(&subquery)?;
+        reject_lost_rows(&subquery)?;
         // In these cases, DataFusion has a join that is exact.
         if op == Operator::Eq
             && !self.counts
@@ -209,7 +209,7 @@ impl Truth<'_> {
             return self.any_extreme(&x, op, &subquery, value);
         }
         if x.contains_outer() || correlated && has_limit(&subquery.subquery)? {
-            return refused(CORRELATED, USE_JOIN);
+            return rejected(CORRELATED, USE_JOIN);
         }
 
         let subquery = renamed(subquery)?;
@@ -250,7 +250,7 @@ impl Truth<'_> {
         !x.contains_outer() && simple.is_ok_and(|simple| simple.column_refs().is_empty())
     }
 
-    /// [`Truth::any`] for an inequality. The least and the greatest item decide, so the subquery needs no column of the outer query.
+    /// [`ConditionRewriter::any`] for an inequality. The least and the greatest item decide, so the subquery needs no column of the outer query.
     fn any_extreme(
         &self,
         x: &Expr,
@@ -384,7 +384,7 @@ fn renamed(subquery: Subquery) -> Result<Subquery> {
 
 /// Rejects correlated subqueries with an `offset`, or with a condition about a total: a join would ignore the `offset`, and would not
 /// aggregate an empty group.
-fn refuse_lost_rows(subquery: &Subquery) -> Result<()> {
+fn reject_lost_rows(subquery: &Subquery) -> Result<()> {
     let loses_rows = |plan: &LogicalPlan| {
         Ok(match plan {
             LogicalPlan::Limit(limit) => limit.skip.is_some(),
@@ -400,7 +400,7 @@ fn refuse_lost_rows(subquery: &Subquery) -> Result<()> {
         })
     };
     if is_correlated(subquery) && subquery.subquery.exists(loses_rows)? {
-        return refused(CORRELATED, USE_JOIN);
+        return rejected(CORRELATED, USE_JOIN);
     }
     Ok(())
 }

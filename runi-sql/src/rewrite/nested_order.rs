@@ -3,7 +3,7 @@
 //! A null inside of them is the greatest value when DataFusion sorts, but the smallest one when it compares them. So comparisons get an order
 //! of their own, and `max(a)` becomes `first_value(a order by a desc)`.
 
-use crate::messages::refused;
+use crate::messages::rejected;
 use arrow::array::{ArrayRef, Int8Array, make_comparator};
 use arrow::compute::SortOptions;
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
@@ -47,7 +47,7 @@ impl ScalarUDFImpl for CompareNested {
             return plan_err!("`{NAME}` takes two arguments");
         };
         if !have_same_fields(left, right) {
-            return refused(
+            return rejected(
                 "these structs have different fields",
                 "give the fields the same names, with `named_struct('name', value, …)`",
             );
@@ -189,7 +189,7 @@ pub(super) fn with_nested_order(expr: Expr, schema: &DFSchema) -> Result<Transfo
         Expr::WindowFunction(window)
             if is_extreme(window.fun.name()) && all_nested(&window.params.args, schema)? =>
         {
-            refused(
+            rejected(
                 "`min` and `max` of a struct or a list do not work with `over`",
                 "select one of its parts, or use `first_value`",
             )

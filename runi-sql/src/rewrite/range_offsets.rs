@@ -3,7 +3,7 @@
 //! DataFusion converts an offset to the type of the column. So `6` becomes six months for a date, `0.005` becomes `0.01` for a price, and `200`
 //! becomes unbounded for an `int8`.
 
-use crate::messages::refused;
+use crate::messages::rejected;
 use arrow::datatypes::{DataType as ArrowType, IntervalUnit, TimeUnit};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::WindowFunction;
@@ -48,7 +48,7 @@ fn correct(offset: &mut String, ty: &ArrowType) -> Result<Option<ArrowType>> {
         ArrowType::Date32 => {}
         ArrowType::Timestamp(..) if !is_number => {}
         ArrowType::Timestamp(..) => {
-            return refused(
+            return rejected(
                 format!(
                     "the offset `{offset}` has no unit, but the window is ordered by a timestamp"
                 ),
@@ -66,7 +66,7 @@ fn correct(offset: &mut String, ty: &ArrowType) -> Result<Option<ArrowType>> {
             }
         }
         other => {
-            return refused(
+            return rejected(
                 format!(
                     "the offset `{offset}` does not fit a window that is ordered by a `{}`",
                     type_name(other)

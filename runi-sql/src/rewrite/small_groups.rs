@@ -2,7 +2,7 @@
 //!
 //! The filter is directly above the `group by`, so totals over the remaining groups do not include the small ones either.
 
-use crate::analysis::lineage::Lineage;
+use crate::analysis::lineage::PlanLineage;
 use crate::engine::DataFusionEngine;
 use arrow::array::{ArrayRef, AsArray, BooleanArray};
 use arrow::datatypes::{DataType as ArrowType, Int64Type};
@@ -26,7 +26,7 @@ const SIZE: &str = "runi_group_size";
 ///
 /// # Errors
 /// When the outermost `select` has no groups, or no such column. The message continues the sentence "the groups cannot be counted: …".
-pub fn leave_out(
+pub fn suppress_small_groups(
     plan: LogicalPlan,
     floor: &MinGroup,
     left_out: &Arc<AtomicU64>,
@@ -43,7 +43,7 @@ pub fn leave_out(
             let inputs = plan
                 .inputs()
                 .into_iter()
-                .map(|input| leave_out(input.clone(), floor, left_out))
+                .map(|input| suppress_small_groups(input.clone(), floor, left_out))
                 .collect::<Result<_>>()?;
             plan.with_new_exprs(plan.expressions(), inputs)
         }
@@ -54,7 +54,7 @@ pub fn leave_out(
     }
 }
 
-/// The source columns that tell the members of a group apart, in a plan for which [`leave_out`] succeeds.
+/// The source columns that tell the members of a group apart, in a plan for which [`suppress_small_groups`] succeeds.
 pub(crate) fn members(plan: &LogicalPlan, floor: &MinGroup) -> Vec<ColumnRef> {
     let LogicalPlan::Aggregate(Aggregate { input, .. }) = plan else {
         return plan
@@ -66,7 +66,7 @@ pub(crate) fn members(plan: &LogicalPlan, floor: &MinGroup) -> Vec<ColumnRef> {
     let index = column(input, &floor.of)
         .ok()
         .and_then(|column| input.schema().maybe_index_of_column(&column));
-    let columns = Lineage::default().trace_plan(input);
+    let columns = PlanLineage::default().trace_plan(input);
     index
         .and_then(|index| columns.get(index))
         .into_iter()

@@ -2,10 +2,10 @@
 
 use super::branches;
 use super::plan::{CoverageCounter, CoveragePlan, branch_items, conditions};
-use super::{Item, Kind};
+use super::{CoverageItem, CoverageKind};
 use crate::mutants::without_comments;
 use crate::rules::tag_item;
-use crate::suite::Suite;
+use crate::suite::TestSuite;
 use runi_engine::EngineError;
 use runi_engine::rules::{ContractRules, RuleInfo};
 use runi_io::source::contract_schema;
@@ -13,9 +13,9 @@ use runi_lang::ast::SpannedSql;
 use runi_lang::check::WorkspaceLookup;
 use runi_lang::lower::read_model;
 use runi_lang::syntax::{FileKind, parse};
-use runi_model::contract::{Contract, OnFail, Rule};
-use runi_model::ir::{Node, NodeKind, Pipeline, RowsNode, SinkNode};
-use runi_model::sql::{Bindings, literal, quote_name};
+use runi_model::contract::{Contract, ContractRule, OnFail};
+use runi_model::ir::{NodeKind, Pipeline, PipelineNode, RowsNode, SinkNode};
+use runi_model::sql::{SqlBindings, literal, quote_name};
 use runi_model::types::DataType;
 
 /// A location where a contract is applied.
@@ -23,7 +23,7 @@ use runi_model::types::DataType;
 struct ContractApplication<'p> {
     contract: &'p Contract,
     /// The node whose rows are checked.
-    node: &'p Node,
+    node: &'p PipelineNode,
     sink: Option<&'p SinkNode>,
     is_source: bool,
 }
@@ -31,7 +31,7 @@ struct ContractApplication<'p> {
 impl CoveragePlan {
     pub(super) fn contracts(
         &mut self,
-        suite: &Suite<'_>,
+        suite: &TestSuite<'_>,
         lookup: &dyn WorkspaceLookup,
         pipeline: &Pipeline,
     ) {
@@ -56,7 +56,7 @@ impl CoveragePlan {
                     .iter()
                     .find_map(|key| spans.get(&format!("{name}/{key}")))
                     .or_else(|| spans.get(name));
-                Item::new(
+                CoverageItem::new(
                     &path,
                     range.unwrap_or_default().start(),
                     kind,
@@ -75,8 +75,10 @@ impl CoveragePlan {
                     rule: rule.name(),
                     title: rule.title.clone(),
                 };
-                self.counters
-                    .push((item(&keys, Kind::Rule, &rule.name(), &rule.title), counter));
+                self.counters.push((
+                    item(&keys, CoverageKind::Rule, &rule.name(), &rule.title),
+                    counter,
+                ));
             }
 
             for index in 0..used.contract.rules.len() {
@@ -102,7 +104,7 @@ impl CoveragePlan {
                 let items = values.iter().map(|value| {
                     item(
                         &[format!("field/{}/type", field.name)],
-                        Kind::Enum,
+                        CoverageKind::Enum,
                         &field.name,
                         value,
                     )
@@ -131,7 +133,7 @@ impl CoveragePlan {
 
                 let rule = (
                     contract.to_owned(),
-                    Rule {
+                    ContractRule {
                         title,
                         sql: condition.sql,
                         on_fail: Some(OnFail::Warn),
@@ -145,14 +147,14 @@ impl CoveragePlan {
     }
 
     /// Counts the valid rows by their value in a column.
-    fn values(&mut self, used: ContractApplication<'_>, column: &str, items: Vec<Item>) {
+    fn values(&mut self, used: ContractApplication<'_>, column: &str, items: Vec<CoverageItem>) {
         if let Some(sink) = used.sink {
             if sink
                 .columns
                 .iter()
                 .any(|written| written.name == column && written.mask.is_none())
             {
-                let written = |item: &Item| CoverageCounter::Written {
+                let written = |item: &CoverageItem| CoverageCounter::Written {
                     sink: sink.name.clone(),
                     column: column.to_owned(),
                     value: item.outcome.clone(),
@@ -161,7 +163,7 @@ impl CoveragePlan {
                     .extend(items.into_iter().map(|item| (item.clone(), written(&item))));
             }
         } else if used.node.schema.get(column).is_some() && !items.is_empty() {
-            let arm = |(index, item): (usize, &Item)| {
+            let arm = |(index, item): (usize, &CoverageItem)| {
                 format!(" when {} then {index}", literal(&item.outcome))
             };
             let taken = format!(
@@ -174,7 +176,7 @@ impl CoveragePlan {
             let rows = RowsNode {
                 input: used.node.id,
                 uses: None,
-                bindings: Bindings::new(),
+                bindings: SqlBindings::new(),
                 when,
                 actions,
                 then,
@@ -243,7 +245,7 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
         ..contract.clone()
     };
     let mut no_sql = |sql: &str| {
-        Err(EngineError::Engine {
+        Err(EngineError::Other {
             context: "cannot list the rules".to_owned(),
             message: sql.to_owned(),
         })

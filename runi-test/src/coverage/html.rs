@@ -1,6 +1,6 @@
 //! Coverage as one page that needs no other file and no script.
 
-use super::{Coverage, CoverageRatio, Item};
+use super::{CoverageItem, CoverageRatio, CoverageReport};
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use runi_lang::workspace::Workspace;
 use runi_model::text::plural;
@@ -12,7 +12,7 @@ table{border-collapse:collapse;margin:1rem 0}th,td{padding:0 .75rem;text-align:l
 code{white-space:pre-wrap}ul{margin:0 0 .25rem 1rem;padding:0;list-style:none;font-family:system-ui,sans-serif}\
 .all{background:#2da44e26}.some{background:#d4a72c33}.none{background:#cf222e26}.missing{font-weight:600}";
 
-impl Coverage {
+impl CoverageReport {
     /// The shares, and each file with the items below their lines.
     #[must_use]
     pub fn to_html(&self, workspace: &Workspace) -> String {
@@ -53,7 +53,7 @@ fn cells(share: CoverageRatio) -> Markup {
     html! { td { meter max=(share.total) value=(share.covered) {} } td { (share.to_string()) } }
 }
 
-fn source(text: &str, items: &[Item]) -> Markup {
+fn source(text: &str, items: &[CoverageItem]) -> Markup {
     let row = |(line, number): (&str, usize)| {
         let here = items.get(
             items.partition_point(|item| item.line < number)

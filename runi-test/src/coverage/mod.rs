@@ -15,7 +15,7 @@ use crate::capture::capture;
 use crate::case::TestCase;
 use crate::error::TestError;
 use crate::parallel;
-use crate::suite::{Definition, Selection, Suite, Test};
+use crate::suite::{SuiteTest, TestDefinition, TestSelection, TestSuite};
 use plan::CoveragePlan;
 use runi_lang::workspace::manifest::PACKAGES;
 use runi_model::diagnostic::render::LineIndex;
@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 /// What has to happen so that an item is covered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum CoverageKind {
     /// A row reaches a step.
     Step,
     /// A `@when` is true, or it is not.
@@ -45,7 +45,7 @@ pub enum Kind {
     Quarantine,
 }
 
-impl Kind {
+impl CoverageKind {
     pub const ALL: [Self; 8] = [
         Self::Step,
         Self::Guard,
@@ -74,13 +74,13 @@ impl Kind {
 
 /// One thing that a test can cover. Items sort by their location.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Item {
+pub struct CoverageItem {
     /// Relative to the workspace.
     pub path: String,
     pub line: usize,
     /// In bytes.
     pub offset: u32,
-    pub kind: Kind,
+    pub kind: CoverageKind,
     /// The scenario's slug, or the name of the reusable step or the contract.
     pub owner: String,
     /// The name of a step, a sink, a field or a rule, or the SQL of a condition.
@@ -92,11 +92,11 @@ pub struct Item {
     pub rows: u64,
 }
 
-impl Item {
+impl CoverageItem {
     fn new(
         path: &str,
         offset: impl Into<u32>,
-        kind: Kind,
+        kind: CoverageKind,
         owner: &str,
         subject: &str,
         outcome: &str,
@@ -128,8 +128,8 @@ pub struct CoverageRatio {
 }
 
 impl CoverageRatio {
-    fn of<'i>(items: impl IntoIterator<Item = &'i Item>) -> Self {
-        let add = |share: Self, item: &Item| Self {
+    fn of<'i>(items: impl IntoIterator<Item = &'i CoverageItem>) -> Self {
+        let add = |share: Self, item: &CoverageItem| Self {
             covered: share.covered + usize::from(item.rows > 0),
             total: share.total + 1,
         };
@@ -160,27 +160,31 @@ pub struct UncountedTest {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Coverage {
+pub struct CoverageReport {
     /// Sorted.
-    pub items: Vec<Item>,
+    pub items: Vec<CoverageItem>,
     /// Branches whose rows cannot be counted. They are no part of any share.
-    pub unmeasured: Vec<Item>,
+    pub unmeasured: Vec<CoverageItem>,
     pub uncounted: Vec<UncountedTest>,
     /// `None` if all selected tests have run.
-    pub partial: Option<Partial>,
+    pub partial: Option<PartialRun>,
 }
 
 /// How many of the selected tests have run. The others may cover more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Partial {
+pub struct PartialRun {
     pub ran: usize,
     pub tests: usize,
 }
 
-impl Coverage {
+impl CoverageReport {
     /// Measures what `tests` cover of the selected scenarios and steps, and of the steps and contracts that these use.
     #[must_use]
-    pub fn measure(suite: &Suite<'_>, selection: &Selection, tests: &[&Test<'_>]) -> Self {
+    pub fn measure(
+        suite: &TestSuite<'_>,
+        selection: &TestSelection,
+        tests: &[&SuiteTest<'_>],
+    ) -> Self {
         let lookup = suite.workspace.lookup();
         let mut plans = Vec::new();
         for path in suite
@@ -205,7 +209,7 @@ impl Coverage {
 
         let jobs = tests.iter().map(|test| {
             let case = suite.case(test)?;
-            if matches!(test.definition, Definition::Golden(..))
+            if matches!(test.definition, TestDefinition::Golden(..))
                 && let Some(source) = real_rows::source(&case, suite.pipelines)
             {
                 return Err(TestError::SensitiveInput {
@@ -213,7 +217,7 @@ impl Coverage {
                 });
             }
             let mut plan = match &test.definition {
-                Definition::StepExample(step, _) => {
+                TestDefinition::StepExample(step, _) => {
                     CoveragePlan::of_step(suite, &test.path, step, Some(&case.pipeline))
                 }
                 _ => CoveragePlan::of_scenario(suite, &lookup, &case.pipeline),
@@ -227,7 +231,7 @@ impl Coverage {
             job.and_then(|(case, plan)| count(&case, plan))
         });
 
-        let mut found: BTreeMap<Item, ItemTally> = plans
+        let mut found: BTreeMap<CoverageItem, ItemTally> = plans
             .into_iter()
             .flat_map(|plan| plan.counters)
             .map(|(item, _)| (item, ItemTally::default()))
@@ -256,7 +260,7 @@ impl Coverage {
         }
         // The authors of a package test it.
         found.retain(|item, _| !item.path.starts_with(&format!("{PACKAGES}/")));
-        let found: Vec<(Item, ItemTally)> = found.into_iter().collect();
+        let found: Vec<(CoverageItem, ItemTally)> = found.into_iter().collect();
         for file in found.chunk_by(|a, b| a.0.path == b.0.path) {
             let text = file
                 .first()
@@ -264,7 +268,7 @@ impl Coverage {
                 .unwrap_or_default();
             let lines = LineIndex::new(&text);
             for (item, tally) in file {
-                let item = Item {
+                let item = CoverageItem {
                     line: lines.position(item.offset.into()).line,
                     rows: tally.rows.unwrap_or(0),
                     ..item.clone()
@@ -280,13 +284,13 @@ impl Coverage {
     }
 
     /// The items that no row has reached.
-    pub fn uncovered(&self) -> impl Iterator<Item = &Item> {
+    pub fn uncovered(&self) -> impl Iterator<Item = &CoverageItem> {
         self.items.iter().filter(|item| item.rows == 0)
     }
 
     /// The share of one kind, or of all items.
     #[must_use]
-    pub fn share(&self, kind: Option<Kind>) -> CoverageRatio {
+    pub fn share(&self, kind: Option<CoverageKind>) -> CoverageRatio {
         CoverageRatio::of(
             self.items
                 .iter()
@@ -295,15 +299,15 @@ impl Coverage {
     }
 
     /// The kinds that have items.
-    fn kinds(&self) -> impl Iterator<Item = (Kind, CoverageRatio)> {
-        Kind::ALL
+    fn kinds(&self) -> impl Iterator<Item = (CoverageKind, CoverageRatio)> {
+        CoverageKind::ALL
             .into_iter()
             .map(|kind| (kind, self.share(Some(kind))))
             .filter(|(_, share)| share.total > 0)
     }
 
     /// The items of each file.
-    fn files(&self) -> impl Iterator<Item = (&str, &[Item])> {
+    fn files(&self) -> impl Iterator<Item = (&str, &[CoverageItem])> {
         self.items
             .chunk_by(|a, b| a.path == b.path)
             .filter_map(|items| Some((items.first()?.path.as_str(), items)))
@@ -329,7 +333,10 @@ impl ItemTally {
 }
 
 /// The rows of one test for each item.
-fn count(case: &TestCase, plan: CoveragePlan) -> Result<Vec<(Item, Option<u64>)>, TestError> {
+fn count(
+    case: &TestCase,
+    plan: CoveragePlan,
+) -> Result<Vec<(CoverageItem, Option<u64>)>, TestError> {
     // The copy of a `select` may evaluate a condition for rows that the original skips, and fail.
     let captured = capture(&plan.variant(&case.pipeline, true), &case.inputs)
         .or_else(|_| capture(&plan.variant(&case.pipeline, false), &case.inputs));

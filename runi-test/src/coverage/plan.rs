@@ -4,16 +4,17 @@
 //! and has one condition with the policy `warn` for each number. So the record says how many rows took each branch.
 
 use super::branches::{self, BRANCH};
-use super::{Item, Kind};
+use super::{CoverageItem, CoverageKind};
 use crate::capture::CapturedRun;
 use crate::pipelines::{contracts_mut, definition};
-use crate::suite::Suite;
+use crate::suite::TestSuite;
 use arrow::array::AsArray;
 use runi_lang::ast::{ScenarioDef, SinkRoute, SpannedSql, StepAction, StepBody, StepDef};
 use runi_lang::check::WorkspaceLookup;
-use runi_model::contract::{OnFail, Rule};
+use runi_model::contract::{ContractRule, OnFail};
 use runi_model::ir::{
-    Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, Route, RowAction, RowsNode,
+    NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowCondition, RowRoute,
+    RowsNode,
 };
 use runi_model::name::slug;
 use runi_model::schema::{Column, Schema};
@@ -99,11 +100,11 @@ impl CoverageCounter {
 
 #[derive(Debug, Default)]
 pub(super) struct CoveragePlan {
-    pub(super) counters: Vec<(Item, CoverageCounter)>,
+    pub(super) counters: Vec<(CoverageItem, CoverageCounter)>,
     /// Their ids are set in [`Self::variant`].
-    probes: Vec<Node>,
+    probes: Vec<PipelineNode>,
     /// Further rules of contracts, which count as the conditions of probes do. They are listed by the name of their contract.
-    pub(super) rules: Vec<(String, Rule)>,
+    pub(super) rules: Vec<(String, ContractRule)>,
 }
 
 /// The body of a step, and the node that applies it.
@@ -113,7 +114,7 @@ struct StepSite<'a> {
     owner: &'a str,
     body: &'a StepBody,
     on_fail: OnFail,
-    node: Option<(&'a Pipeline, &'a Node)>,
+    node: Option<(&'a Pipeline, &'a PipelineNode)>,
 }
 
 /// How many guards and actions of a step come before an expression.
@@ -125,7 +126,7 @@ struct StepPosition {
 
 impl CoveragePlan {
     pub(super) fn of_scenario(
-        suite: &Suite<'_>,
+        suite: &TestSuite<'_>,
         lookup: &dyn WorkspaceLookup,
         pipeline: &Pipeline,
     ) -> Self {
@@ -147,7 +148,14 @@ impl CoveragePlan {
                 continue;
             };
             plan.counters.push((
-                Item::new(path, step.range.start(), Kind::Step, owner, step.view(), ""),
+                CoverageItem::new(
+                    path,
+                    step.range.start(),
+                    CoverageKind::Step,
+                    owner,
+                    step.view(),
+                    "",
+                ),
                 CoverageCounter::Stage(node.name.clone()),
             ));
             let node = Some((pipeline, node));
@@ -174,9 +182,16 @@ impl CoveragePlan {
         for sink in pipeline
             .sinks
             .iter()
-            .filter(|sink| matches!(sink.route, Route::When(_) | Route::Otherwise))
+            .filter(|sink| matches!(sink.route, RowRoute::When(_) | RowRoute::Otherwise))
         {
-            let item = Item::new(path, sink.origin.offset, Kind::Route, owner, &sink.name, "");
+            let item = CoverageItem::new(
+                path,
+                sink.origin.offset,
+                CoverageKind::Route,
+                owner,
+                &sink.name,
+                "",
+            );
             plan.counters
                 .push((item, CoverageCounter::Stage(format!("sink:{}", sink.name))));
         }
@@ -188,10 +203,10 @@ impl CoveragePlan {
                 .filter(|check| check.input == node.id)
                 .enumerate()
             {
-                let item = Item::new(
+                let item = CoverageItem::new(
                     path,
                     check.origin.offset,
-                    Kind::Quarantine,
+                    CoverageKind::Quarantine,
                     owner,
                     &check.condition.sql,
                     "",
@@ -213,7 +228,7 @@ impl CoveragePlan {
 
     /// `pipeline` is that of one of the step's examples.
     pub(super) fn of_step(
-        suite: &Suite<'_>,
+        suite: &TestSuite<'_>,
         path: &str,
         step: &StepDef,
         pipeline: Option<&Pipeline>,
@@ -242,7 +257,7 @@ impl CoveragePlan {
         let ids = (0..).skip(pipeline.nodes.len()).map(NodeId);
         variant
             .nodes
-            .extend(probes.zip(ids).map(|(probe, id)| Node {
+            .extend(probes.zip(ids).map(|(probe, id)| PipelineNode {
                 id,
                 ..probe.clone()
             }));
@@ -290,13 +305,13 @@ impl CoveragePlan {
                         .take_while(|sink| sink.name != name)
                         .filter(|sink| sink.input == input);
                     let earlier = earlier.filter_map(|sink| {
-                        if let Route::When(sql) = &sink.route {
+                        if let RowRoute::When(sql) = &sink.route {
                             Some((sql, true))
                         } else {
                             None
                         }
                     });
-                    let passes = |(sql, leaves): (&String, bool)| Condition {
+                    let passes = |(sql, leaves): (&String, bool)| RowCondition {
                         title: String::new(),
                         sql: format!("({sql}\n) is not {leaves}"),
                     };
@@ -332,7 +347,7 @@ impl CoveragePlan {
     fn promise(&mut self, site: StepSite<'_>, sql: &SpannedSql) {
         let Some((
             _,
-            node @ Node {
+            node @ PipelineNode {
                 kind: NodeKind::Query(query),
                 ..
             },
@@ -355,7 +370,7 @@ impl CoveragePlan {
                 ..query.clone()
             };
             self.probe(
-                Node {
+                PipelineNode {
                     kind: NodeKind::Query(query),
                     ..node.clone()
                 },
@@ -366,17 +381,24 @@ impl CoveragePlan {
 
     fn reusable(
         &mut self,
-        suite: &Suite<'_>,
+        suite: &TestSuite<'_>,
         path: &str,
         step: &StepDef,
-        node: Option<(&Pipeline, &Node)>,
+        node: Option<(&Pipeline, &PipelineNode)>,
     ) {
         let owner = &step.display_name();
         let counter = node.map_or(CoverageCounter::Unused, |(_, node)| {
             CoverageCounter::Stage(node.name.clone())
         });
         self.counters.push((
-            Item::new(path, step.name.range.start(), Kind::Step, owner, owner, ""),
+            CoverageItem::new(
+                path,
+                step.name.range.start(),
+                CoverageKind::Step,
+                owner,
+                owner,
+                "",
+            ),
             counter,
         ));
 
@@ -396,7 +418,7 @@ impl CoveragePlan {
         );
     }
 
-    fn body(&mut self, suite: &Suite<'_>, site: StepSite<'_>) {
+    fn body(&mut self, suite: &TestSuite<'_>, site: StepSite<'_>) {
         let StepBody {
             when,
             then,
@@ -408,7 +430,7 @@ impl CoveragePlan {
                 site,
                 StepPosition { guards, actions: 0 },
                 &guard.sql,
-                Kind::Guard,
+                CoverageKind::Guard,
                 ["true", "false"],
             );
         }
@@ -423,10 +445,10 @@ impl CoveragePlan {
                     .iter()
                     .for_each(|(_, sql)| self.cases(site, at, sql)),
                 StepAction::KeepWhere(sql) => {
-                    self.condition(site, at, sql, Kind::Filter, ["kept", "dropped"])
+                    self.condition(site, at, sql, CoverageKind::Filter, ["kept", "dropped"])
                 }
                 StepAction::DropWhere(sql) => {
-                    self.condition(site, at, sql, Kind::Filter, ["dropped", "kept"])
+                    self.condition(site, at, sql, CoverageKind::Filter, ["dropped", "kept"])
                 }
                 StepAction::Query(sql) => self.select(suite, site, sql),
                 StepAction::Rename(_)
@@ -445,9 +467,9 @@ impl CoveragePlan {
             .filter(|_| site.on_fail != OnFail::Fail)
         {
             let kind = if site.on_fail == OnFail::Warn {
-                Kind::Rule
+                CoverageKind::Rule
             } else {
-                Kind::Quarantine
+                CoverageKind::Quarantine
             };
             let counter = site.node.map_or(CoverageCounter::Unused, |(_, node)| {
                 CoverageCounter::Condition {
@@ -456,7 +478,7 @@ impl CoveragePlan {
                 }
             });
             self.counters.push((
-                Item::new(
+                CoverageItem::new(
                     site.path,
                     condition.sql.range.start(),
                     kind,
@@ -475,11 +497,11 @@ impl CoveragePlan {
         site: StepSite<'_>,
         at: StepPosition,
         sql: &SpannedSql,
-        kind: Kind,
+        kind: CoverageKind,
         outcomes: [&str; 2],
     ) {
         let items = outcomes.map(|outcome| {
-            Item::new(
+            CoverageItem::new(
                 site.path,
                 sql.range.start(),
                 kind,
@@ -510,10 +532,16 @@ impl CoveragePlan {
     }
 
     /// Counts the rows at a position of a row-level step by the value of `taken`, which is an index of `items`.
-    fn in_step(&mut self, site: StepSite<'_>, at: StepPosition, taken: String, items: Vec<Item>) {
+    fn in_step(
+        &mut self,
+        site: StepSite<'_>,
+        at: StepPosition,
+        taken: String,
+        items: Vec<CoverageItem>,
+    ) {
         let Some((
             _,
-            node @ Node {
+            node @ PipelineNode {
                 kind: NodeKind::Rows(rows),
                 ..
             },
@@ -545,10 +573,10 @@ impl CoveragePlan {
     /// Counts the rows after `before` by the value of `taken`, which is an index of `items`.
     pub(super) fn row_probe(
         &mut self,
-        near: &Node,
+        near: &PipelineNode,
         mut before: RowsNode,
         taken: String,
-        items: Vec<Item>,
+        items: Vec<CoverageItem>,
     ) {
         before
             .actions
@@ -559,7 +587,7 @@ impl CoveragePlan {
             ..before
         };
         self.probe(
-            Node {
+            PipelineNode {
                 kind: NodeKind::Rows(rows),
                 ..near.clone()
             },
@@ -567,12 +595,12 @@ impl CoveragePlan {
         );
     }
 
-    fn select(&mut self, suite: &Suite<'_>, site: StepSite<'_>, sql: &SpannedSql) {
+    fn select(&mut self, suite: &TestSuite<'_>, site: StepSite<'_>, sql: &SpannedSql) {
         for case in branches::find(&sql.text) {
             let items = branch_items(site.path, site.owner, sql, &case);
             let Some((
                 pipeline,
-                node @ Node {
+                node @ PipelineNode {
                     kind: NodeKind::Query(query),
                     ..
                 },
@@ -619,7 +647,7 @@ impl CoveragePlan {
                 }],
             };
             self.probe(
-                Node {
+                PipelineNode {
                     kind: NodeKind::Query(query),
                     schema,
                     sensitive: Vec::new(),
@@ -630,8 +658,8 @@ impl CoveragePlan {
         }
     }
 
-    fn probe(&mut self, node: Node, items: Vec<Item>) {
-        let node = Node {
+    fn probe(&mut self, node: PipelineNode, items: Vec<CoverageItem>) {
+        let node = PipelineNode {
             name: format!("#probe{}", self.probes.len()),
             contract: None,
             ..node
@@ -652,16 +680,16 @@ impl CoveragePlan {
 }
 
 /// Each condition is broken by the rows of one branch. `taken` is its index.
-pub(super) fn conditions(taken: &str, branches: usize) -> Vec<Condition> {
+pub(super) fn conditions(taken: &str, branches: usize) -> Vec<RowCondition> {
     (0..branches)
-        .map(|index| Condition {
+        .map(|index| RowCondition {
             title: index.to_string(),
             sql: format!("({taken}) is distinct from {index}"),
         })
         .collect()
 }
 
-fn stage_of_conditions(node: &Node) -> String {
+fn stage_of_conditions(node: &PipelineNode) -> String {
     if matches!(node.kind, NodeKind::Query(_)) {
         format!("{}:then", node.name)
     } else {
@@ -674,12 +702,14 @@ pub(super) fn branch_items(
     owner: &str,
     sql: &SpannedSql,
     case: &branches::CaseExpression,
-) -> Vec<Item> {
+) -> Vec<CoverageItem> {
     let offset = |within: usize| {
         u32::from(sql.range.start()).saturating_add(u32::try_from(within).unwrap_or(u32::MAX))
     };
     case.branches
         .iter()
-        .map(|(within, text)| Item::new(path, offset(*within), Kind::Case, owner, text, ""))
+        .map(|(within, text)| {
+            CoverageItem::new(path, offset(*within), CoverageKind::Case, owner, text, "")
+        })
         .collect()
 }

@@ -4,7 +4,7 @@
 
 use crate::case::TestCase;
 use runi_model::glob::{is_glob, matcher};
-use runi_model::ir::{Node, NodeKind, Pipeline};
+use runi_model::ir::{NodeKind, Pipeline, PipelineNode};
 use std::path::{Path, PathBuf};
 
 /// A source of a golden that has sensitive columns and no `input`, or whose `input` is read by a sensitive source of any of the `pipelines`.
@@ -15,7 +15,7 @@ pub(super) fn source<'c>(case: &'c TestCase, pipelines: &[Pipeline]) -> Option<&
             .flat_map(|pipeline| &pipeline.nodes)
             .filter_map(sensitive_path)
     };
-    let is_real = |node: &&Node| match case.inputs.locations.get(&node.name) {
+    let is_real = |node: &&PipelineNode| match case.inputs.locations.get(&node.name) {
         None => sensitive_path(node).is_some(),
         Some(own) => real().any(|real| share_files(&case.inputs.root, real, &own.path)),
     };
@@ -26,7 +26,7 @@ pub(super) fn source<'c>(case: &'c TestCase, pipelines: &[Pipeline]) -> Option<&
         .map(|node| node.name.as_str())
 }
 
-fn sensitive_path(node: &Node) -> Option<&str> {
+fn sensitive_path(node: &PipelineNode) -> Option<&str> {
     match &node.kind {
         NodeKind::Source(source) if !source.previous && !node.sensitive.is_empty() => {
             Some(&source.location.path)

@@ -1,6 +1,6 @@
 //! Coverage as text, as JSON and as LCOV.
 
-use super::{Coverage, CoverageRatio, Item, Kind, Partial};
+use super::{CoverageItem, CoverageKind, CoverageRatio, CoverageReport, PartialRun};
 use runi_model::diagnostic::render::repository_path;
 use runi_model::text::plural;
 use serde_json::{Map, Value, json};
@@ -21,20 +21,20 @@ impl fmt::Display for CoverageRatio {
     }
 }
 
-impl Item {
+impl CoverageItem {
     /// What covers it, as a phrase that continues "no row" or "one row".
     #[must_use]
     pub fn event(&self) -> String {
         let (subject, outcome) = (one_line(&self.subject), one_line(&self.outcome));
         match self.kind {
-            Kind::Step => format!("reaches the step `{subject}`"),
-            Kind::Guard => format!("makes `{subject}` {outcome}"),
-            Kind::Filter => format!("is {outcome} by `{subject}`"),
-            Kind::Case => format!("takes the branch `{subject}`"),
-            Kind::Route => format!("goes to the sink `{subject}`"),
-            Kind::Rule if !outcome.is_empty() => format!("breaks \"{outcome}\""),
-            Kind::Rule | Kind::Quarantine => format!("breaks `{subject}`"),
-            Kind::Enum => format!("has the value `{outcome}` in `{subject}`"),
+            CoverageKind::Step => format!("reaches the step `{subject}`"),
+            CoverageKind::Guard => format!("makes `{subject}` {outcome}"),
+            CoverageKind::Filter => format!("is {outcome} by `{subject}`"),
+            CoverageKind::Case => format!("takes the branch `{subject}`"),
+            CoverageKind::Route => format!("goes to the sink `{subject}`"),
+            CoverageKind::Rule if !outcome.is_empty() => format!("breaks \"{outcome}\""),
+            CoverageKind::Rule | CoverageKind::Quarantine => format!("breaks `{subject}`"),
+            CoverageKind::Enum => format!("has the value `{outcome}` in `{subject}`"),
         }
     }
 }
@@ -48,11 +48,11 @@ fn one_line(text: &str) -> String {
     }
 }
 
-impl Coverage {
+impl CoverageReport {
     /// The share of all items, and whether tests were left out.
     #[must_use]
     pub fn summary(&self) -> String {
-        let partial = self.partial.map(|Partial { ran, tests }| {
+        let partial = self.partial.map(|PartialRun { ran, tests }| {
             format!(", partial: {ran} of {}", plural(tests as u64, "test"))
         });
         format!("{}{}", self.share(None), partial.unwrap_or_default())
@@ -154,13 +154,14 @@ impl Coverage {
             let _ = writeln!(out, "TN:\nSF:{}", repository_path(prefix, path));
             let (mut lines, mut found, mut hit) = (String::new(), 0, 0);
             for items in items.chunk_by(|a, b| a.line == b.line) {
-                let Some(Item { line, rows, .. }) = items.iter().max_by_key(|item| item.rows)
+                let Some(CoverageItem { line, rows, .. }) =
+                    items.iter().max_by_key(|item| item.rows)
                 else {
                     continue;
                 };
                 for (branch, item) in items
                     .iter()
-                    .filter(|item| item.kind != Kind::Step)
+                    .filter(|item| item.kind != CoverageKind::Step)
                     .enumerate()
                 {
                     // The branches of a line that was not hit have no count.
@@ -176,7 +177,7 @@ impl Coverage {
             }
 
             let CoverageRatio { covered, total } =
-                CoverageRatio::of(items.iter().filter(|item| item.kind != Kind::Step));
+                CoverageRatio::of(items.iter().filter(|item| item.kind != CoverageKind::Step));
             let _ = writeln!(
                 out,
                 "BRF:{total}\nBRH:{covered}\n{lines}LF:{found}\nLH:{hit}\nend_of_record"

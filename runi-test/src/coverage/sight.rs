@@ -1,10 +1,10 @@
 //! What a test looks at. A test that does not compare the rows of a sink would pass with any mistake in a step, so it does not cover one.
 
 use super::plan::CoverageCounter;
-use super::{Item, Kind};
+use super::{CoverageItem, CoverageKind};
 use crate::capture::INVALID;
-use crate::suite::Definition;
-use runi_model::ir::{METRICS, Pipeline, Route};
+use crate::suite::TestDefinition;
+use runi_model::ir::{METRICS, Pipeline, RowRoute};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum TestVisibility {
@@ -16,12 +16,12 @@ pub(super) enum TestVisibility {
 }
 
 impl TestVisibility {
-    pub(super) fn of(definition: &Definition<'_>) -> Self {
+    pub(super) fn of(definition: &TestDefinition<'_>) -> Self {
         match definition {
-            Definition::Synthetic(..) => Self::Sources,
-            Definition::Golden(pipeline, golden) => {
+            TestDefinition::Synthetic(..) => Self::Sources,
+            TestDefinition::Golden(pipeline, golden) => {
                 match pipeline.sinks.iter().find(|sink| sink.name == golden.sink) {
-                    Some(sink) if sink.route == Route::Invalid => Self::Quarantine,
+                    Some(sink) if sink.route == RowRoute::Invalid => Self::Quarantine,
                     None if golden.sink == INVALID => Self::Quarantine,
                     None if golden.sink == METRICS => Self::Counts,
                     _ => Self::Output,
@@ -34,19 +34,22 @@ impl TestVisibility {
     pub(super) fn covers(
         self,
         pipeline: &Pipeline,
-        item: &Item,
+        item: &CoverageItem,
         counter: &CoverageCounter,
     ) -> bool {
         let is_source = |name: &String| pipeline.sources().any(|(node, _)| node.name == *name);
         match self {
             Self::Sources => {
-                item.kind == Kind::Rule
+                item.kind == CoverageKind::Rule
                     && matches!(counter, CoverageCounter::Rule { stage, .. } if is_source(stage))
             }
-            Self::Quarantine => matches!(item.kind, Kind::Rule | Kind::Quarantine),
+            Self::Quarantine => matches!(item.kind, CoverageKind::Rule | CoverageKind::Quarantine),
             Self::Counts => matches!(
                 item.kind,
-                Kind::Rule | Kind::Quarantine | Kind::Filter | Kind::Route
+                CoverageKind::Rule
+                    | CoverageKind::Quarantine
+                    | CoverageKind::Filter
+                    | CoverageKind::Route
             ),
             Self::Output => true,
         }

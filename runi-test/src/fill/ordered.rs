@@ -5,7 +5,7 @@ use crate::error::TestError;
 use crate::synth::scale::{IntegerScale, from_integers, scale};
 use arrow::array::{ArrayRef, Float64Array};
 use arrow::compute::cast;
-use runi_engine::rules::Bounds;
+use runi_engine::rules::ColumnBounds;
 use runi_io::types::to_arrow;
 use runi_model::contract::Field;
 use std::sync::Arc;
@@ -20,18 +20,18 @@ pub(super) fn candidates(field: &Field, wanted: usize) -> Result<Vec<String>, Te
         .rules
         .range
         .as_ref()
-        .map(|range| Bounds::parse(range, &ty))
+        .map(|range| ColumnBounds::parse(range, &ty))
         .transpose()?;
     let Some(scale) = scale(&field.ty) else {
         let (lo, hi) = match bounds {
-            Some(Bounds::Float { lo, hi }) => (lo, hi),
+            Some(ColumnBounds::Float { lo, hi }) => (lo, hi),
             _ => (f64::NEG_INFINITY, f64::INFINITY),
         };
         let floats: ArrayRef = Arc::new(Float64Array::from(floats(lo, hi, wanted)));
         return to_texts(&cast(&floats, &ty)?);
     };
     let (lo, hi) = match bounds {
-        Some(Bounds::Whole { lo, hi }) => (lo, hi),
+        Some(ColumnBounds::Whole { lo, hi }) => (lo, hi),
         _ => (i128::MIN, i128::MAX),
     };
     let values = spread(&scale, lo, hi, wanted).into_iter().map(Some);

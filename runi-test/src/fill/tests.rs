@@ -2,7 +2,7 @@
 
 use super::*;
 use runi_engine::rules::FORMATS;
-use runi_model::contract::{Key, Reference, ValueRange};
+use runi_model::contract::{ForeignKey, UniqueKey, ValueRange};
 use runi_model::types::TimeUnit;
 
 fn field(name: &str, ty: DataType) -> Field {
@@ -11,12 +11,12 @@ fn field(name: &str, ty: DataType) -> Field {
     field
 }
 
-fn key(columns: &[&str]) -> Key {
+fn key(columns: &[&str]) -> UniqueKey {
     let columns = columns.iter().map(|column| (*column).to_owned()).collect();
-    Key {
+    UniqueKey {
         columns,
         primary: true,
-        duplicates: runi_model::contract::Duplicates::RejectAll,
+        duplicates: runi_model::contract::DuplicatePolicy::RejectAll,
         order: None,
         on_fail: None,
     }
@@ -242,7 +242,7 @@ fn references_use_existing_values() {
             field("id", DataType::Int64),
             field("symbol", DataType::String),
         ],
-        references: vec![Reference {
+        references: vec![ForeignKey {
             column: "symbol".into(),
             contract: "I".into(),
             target: "symbol".into(),

@@ -17,7 +17,7 @@ use runi_engine::run::RunOptions;
 use runi_io::types::to_arrow_schema;
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::diagnostics::goldens::BAD_BEFORE;
-use runi_model::ir::{Format, Location, NodeId, NodeKind, Pipeline, SinkNode};
+use runi_model::ir::{DataLocation, NodeId, NodeKind, Pipeline, SinkNode, StorageFormat};
 use runi_model::schema::{Column, Schema};
 use std::path::Path;
 
@@ -139,7 +139,7 @@ impl InitialRows {
             .iter_mut()
             .find(|sink| sink.name == self.sink.name && self.sink.mode.keeps_rows())
         {
-            sink.location = location(directory, "table", Format::Delta);
+            sink.location = location(directory, "table", StorageFormat::Delta);
             sink.mode = self.sink.mode.clone();
             sink.deletion_vectors = false;
             self.copy(file, sink.location.clone(), directory)?;
@@ -150,16 +150,21 @@ impl InitialRows {
     /// All rows of the table after the run.
     pub(crate) fn rows_after(
         &self,
-        table: &Location,
+        table: &DataLocation,
         directory: &Path,
     ) -> Result<(SchemaRef, Vec<RecordBatch>), CaptureError> {
-        let file = location(directory, "after.arrow", Format::Arrow);
+        let file = location(directory, "after.arrow", StorageFormat::Arrow);
         self.copy(table.clone(), file.clone(), directory)?;
         read_output(Path::new(&file.path))
     }
 
     /// Copies rows with the columns of the sink. They are masked already, so the rules of its contract do not apply to them.
-    fn copy(&self, from: Location, to: Location, directory: &Path) -> Result<(), CaptureError> {
+    fn copy(
+        &self,
+        from: DataLocation,
+        to: DataLocation,
+        directory: &Path,
+    ) -> Result<(), CaptureError> {
         let fields = self
             .sink
             .columns

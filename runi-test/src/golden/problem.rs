@@ -1,6 +1,6 @@
 //! What is wrong with a file that a golden names.
 
-use runi_model::diagnostic::Code;
+use runi_model::diagnostic::DiagnosticCode;
 use serde::Serialize;
 use std::fmt;
 
@@ -17,7 +17,7 @@ pub struct GoldenProblem {
 
 impl GoldenProblem {
     pub(crate) fn new(
-        code: &Code,
+        code: &DiagnosticCode,
         file: &str,
         line: Option<usize>,
         message: impl Into<String>,

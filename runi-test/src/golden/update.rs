@@ -1,8 +1,8 @@
 //! Updates goldens in rounds, because one golden can read the file of another.
 
 use crate::capture::capture;
-use crate::report::{Outcome, TestResult};
-use crate::suite::{Definition, Selection, Suite, Test};
+use crate::report::{TestOutcome, TestResult};
+use crate::suite::{SuiteTest, TestDefinition, TestSelection, TestSuite};
 use crate::table::TestTable;
 use runi_lang::syntax::text::quote;
 use runi_model::diagnostics::sinks::SAME_TARGET;
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 /// A golden of the workspace. Its paths are resolved, so that one file has one name.
 struct ResolvedGolden<'a> {
-    test: Test<'a>,
+    test: SuiteTest<'a>,
     node: &'a GoldenNode,
     reads: Vec<PathBuf>,
     output: PathBuf,
@@ -27,8 +27,8 @@ impl ResolvedGolden<'_> {
 }
 
 /// The updates of one command. Each method takes the same results.
-pub struct Updates<'a> {
-    suite: Suite<'a>,
+pub struct GoldenUpdates<'a> {
+    suite: TestSuite<'a>,
     goldens: Vec<ResolvedGolden<'a>>,
     /// Positions of results. Each is offered once.
     offered: BTreeSet<usize>,
@@ -36,15 +36,15 @@ pub struct Updates<'a> {
     written: BTreeSet<PathBuf>,
 }
 
-impl<'a> Updates<'a> {
+impl<'a> GoldenUpdates<'a> {
     #[must_use]
-    pub fn new(suite: Suite<'a>, results: &[TestResult]) -> Self {
+    pub fn new(suite: TestSuite<'a>, results: &[TestResult]) -> Self {
         let real = |path: PathBuf| path.canonicalize().unwrap_or(path);
         let root = real(suite.root.to_owned());
 
         let mut goldens = Vec::new();
-        for test in suite.tests(&Selection::default()) {
-            let Definition::Golden(_, node) = test.definition else {
+        for test in suite.tests(&TestSelection::default()) {
+            let TestDefinition::Golden(_, node) = test.definition else {
                 continue;
             };
             let reads = node
@@ -95,7 +95,7 @@ impl<'a> Updates<'a> {
             if now.is_empty() {
                 for (golden, at) in later {
                     let why = "depends on goldens that read each other's files in a circle; give the first one an input of its own";
-                    results[at].outcome = Outcome::Broken {
+                    results[at].outcome = TestOutcome::Broken {
                         message: format!("{}: `{}` {why}", SAME_TARGET.id, golden.node.output),
                     };
                 }
@@ -108,7 +108,7 @@ impl<'a> Updates<'a> {
                     self.unsteady(golden, rows)
                         .or_else(|| self.conflict(golden, rows))
                 }) {
-                    Some(message) => results[at].outcome = Outcome::Broken { message },
+                    Some(message) => results[at].outcome = TestOutcome::Broken { message },
                     None => ready.push(at),
                 }
             }
@@ -134,10 +134,10 @@ impl<'a> Updates<'a> {
             self.written.insert(golden.output.clone());
         }
         results[at].outcome = written.map_or_else(
-            |error| Outcome::Broken {
+            |error| TestOutcome::Broken {
                 message: error.to_string(),
             },
-            |()| Outcome::Updated,
+            |()| TestOutcome::Updated,
         );
     }
 
@@ -151,7 +151,7 @@ impl<'a> Updates<'a> {
                 Some(at)
                     if reads
                         || written.contains(&golden.output)
-                            && !matches!(results[at].outcome, Outcome::Updated) =>
+                            && !matches!(results[at].outcome, TestOutcome::Updated) =>
                 {
                     results[at] = self.suite.run_test(&golden.test);
                 }
@@ -181,7 +181,7 @@ impl<'a> Updates<'a> {
 
     /// Says so if the golden would fail again right after its update.
     fn unsteady(&self, golden: &ResolvedGolden<'_>, rows: &TestTable) -> Option<String> {
-        let Outcome::Failed { differences, .. } = self.judge(golden, rows)? else {
+        let TestOutcome::Failed { differences, .. } = self.judge(golden, rows)? else {
             return None;
         };
         let columns: Vec<String> = differences
@@ -206,8 +206,8 @@ impl<'a> Updates<'a> {
             .goldens
             .iter()
             .filter(|other| other.output == golden.output && other.result != golden.result);
-        let other =
-            others.find(|other| matches!(self.judge(other, rows), Some(Outcome::Failed { .. })))?;
+        let other = others
+            .find(|other| matches!(self.judge(other, rows), Some(TestOutcome::Failed { .. })))?;
         Some(format!(
             "{}: the goldens at {} and {} need different rows in `{}`; give one of them another `output=`",
             SAME_TARGET.id,
@@ -218,7 +218,7 @@ impl<'a> Updates<'a> {
     }
 
     /// The outcome of a golden if its file had these rows. `None` if it cannot run.
-    fn judge(&self, golden: &ResolvedGolden<'_>, rows: &TestTable) -> Option<Outcome> {
+    fn judge(&self, golden: &ResolvedGolden<'_>, rows: &TestTable) -> Option<TestOutcome> {
         let case = self.suite.case(&golden.test).ok()?;
         let directory = tempfile::tempdir().ok()?;
         rows.write(directory.path(), &golden.node.output).ok()?;
@@ -233,7 +233,7 @@ impl<'a> Updates<'a> {
 
 /// The rows that a failed golden was compared with.
 fn output(result: &TestResult) -> Option<&TestTable> {
-    let Outcome::Failed { differences, .. } = &result.outcome else {
+    let TestOutcome::Failed { differences, .. } = &result.outcome else {
         return None;
     };
     differences.first()?.1.output.as_ref()

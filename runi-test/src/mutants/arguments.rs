@@ -9,7 +9,7 @@ use runi_lang::ast::{ParamType, StepAction, StepDef, StepUse};
 use runi_lang::check::parse_literal;
 use runi_model::ir::{NodeKind, RowAction, RowsNode};
 use runi_model::schema::Schema;
-use runi_model::sql::{Binding, Bindings};
+use runi_model::sql::{SqlBinding, SqlBindings};
 use runi_model::types::DataType;
 use std::ops::Range;
 
@@ -116,7 +116,8 @@ impl SiteFinder<'_> {
             }
             (NodeKind::Query(old), NodeKind::Query(new)) => {
                 let views = schemas(&views(old, |at| facts.get(at).cloned())?);
-                let form = |bindings: &Bindings| engine.canonical_rows(&old.sql, &views, bindings);
+                let form =
+                    |bindings: &SqlBindings| engine.canonical_rows(&old.sql, &views, bindings);
                 Some(old.then.is_empty() && form(&old.bindings)? == form(&new.bindings)?)
             }
             _ => None,
@@ -169,9 +170,9 @@ fn meaning(typer: SqlTyper<'_>, rows: &RowsNode, input: &RowFacts) -> Option<Vec
 }
 
 /// The argument that replaces one, and its text: the next value of its type, or the most similar other column of its type.
-fn other(old: &Binding, input: &Schema) -> Option<(String, Binding)> {
+fn other(old: &SqlBinding, input: &Schema) -> Option<(String, SqlBinding)> {
     match old {
-        Binding::Value { ty, text } => {
+        SqlBinding::Value { ty, text } => {
             let text = text.as_deref()?;
             let other = match ty {
                 DataType::Boolean => (text != "true").to_string(),
@@ -187,13 +188,13 @@ fn other(old: &Binding, input: &Schema) -> Option<(String, Binding)> {
             let text = Some(parse_literal(&other, ty).ok()?);
             Some((
                 other,
-                Binding::Value {
+                SqlBinding::Value {
                     ty: ty.clone(),
                     text,
                 },
             ))
         }
-        Binding::Column(name) => {
+        SqlBinding::Column(name) => {
             let ty = &input.get(name)?.ty;
             let others = input
                 .columns
@@ -202,15 +203,20 @@ fn other(old: &Binding, input: &Schema) -> Option<(String, Binding)> {
             let other = &others
                 .max_by_key(|column| likeness(name, &column.name))?
                 .name;
-            Some((other.clone(), Binding::Column(other.clone())))
+            Some((other.clone(), SqlBinding::Column(other.clone())))
         }
-        Binding::Table(_) | Binding::Function(_) => None,
+        SqlBinding::Table(_) | SqlBinding::Function(_) => None,
     }
 }
 
-fn with_argument(kind: &NodeKind, definition: &StepDef, name: &str, value: &Binding) -> NodeKind {
+fn with_argument(
+    kind: &NodeKind,
+    definition: &StepDef,
+    name: &str,
+    value: &SqlBinding,
+) -> NodeKind {
     let mut kind = kind.clone();
-    let bind = |bindings: &mut Bindings| {
+    let bind = |bindings: &mut SqlBindings| {
         bindings
             .iter_mut()
             .filter(|(own, _)| own == name)
@@ -227,7 +233,7 @@ fn with_argument(kind: &NodeKind, definition: &StepDef, name: &str, value: &Bind
                 let (
                     StepAction::Assign(written),
                     RowAction::Assign(compiled),
-                    Binding::Column(column),
+                    SqlBinding::Column(column),
                 ) = (&block.action, action, value)
                 else {
                     continue;

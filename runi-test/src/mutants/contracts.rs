@@ -11,7 +11,7 @@ use runi_lang::lower;
 use runi_lang::syntax::{FileKind, ParsedTree, SyntaxKind, parse};
 use runi_model::contract::{Contract, Field, FieldRules, OnFail, ValueRange};
 use runi_model::diagnostic::TextRange;
-use runi_model::sql::{Bindings, literal, quote_name};
+use runi_model::sql::{SqlBindings, literal, quote_name};
 use runi_model::types::DataType;
 
 /// A contract at one location of a pipeline.
@@ -88,7 +88,7 @@ impl SiteFinder<'_> {
         };
 
         self.enter(&entry.path, &contract.name);
-        let (tree, bindings) = (parse(&text, FileKind::Contract), Bindings::new());
+        let (tree, bindings) = (parse(&text, FileKind::Contract), SqlBindings::new());
         let typer = SqlTyper {
             engine: self.engine,
             bindings: &bindings,

@@ -6,9 +6,9 @@ use super::select::QueryViews;
 use super::tokens::TokenizedSql;
 use crate::pipelines::{contract_of, contract_of_mut, sink_columns};
 use runi_model::contract::{Contract, OnFail};
-use runi_model::ir::{Node, NodeKind, Pipeline, QueryNode, Route, RowAction, SinkNode};
+use runi_model::ir::{NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowRoute, SinkNode};
 use runi_model::schema::Schema;
-use runi_model::sql::{Binding, Bindings, SqlEngine};
+use runi_model::sql::{SqlBinding, SqlBindings, SqlEngine};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -94,7 +94,7 @@ fn sql_at(pipeline: &mut Pipeline, slot: SqlSlot) -> Option<&mut String> {
     let node = match slot {
         SqlSlot::Check(at) => return Some(&mut pipeline.checks.get_mut(at)?.condition.sql),
         SqlSlot::Route(at) => {
-            return if let Route::When(sql) = &mut pipeline.sinks.get_mut(at)?.route {
+            return if let RowRoute::When(sql) = &mut pipeline.sinks.get_mut(at)?.route {
                 Some(sql)
             } else {
                 None
@@ -136,7 +136,7 @@ pub(super) fn views(
         .map(|(name, node)| Some((name.clone(), facts(node.index())?)))
         .collect::<Option<_>>()?;
     for (parameter, binding) in &query.bindings {
-        let Binding::Table(table) = binding else {
+        let SqlBinding::Table(table) = binding else {
             continue;
         };
         let passed = views
@@ -157,7 +157,7 @@ pub(super) fn query_result(typer: SqlTyper<'_>, sql: &str, views: &QueryViews) -
 /// The columns of a node. This is faster than [`output`]. `None` if it has a type error.
 fn columns(
     engine: &dyn SqlEngine,
-    node: &Node,
+    node: &PipelineNode,
     facts: impl Fn(usize) -> Option<RowFacts>,
 ) -> Option<Schema> {
     let NodeKind::Query(query) = &node.kind else {
@@ -178,7 +178,7 @@ fn columns(
 /// The facts of the rows of a node before its contract, from those of the earlier nodes. `None` if it has a type error.
 pub(super) fn output(
     engine: &dyn SqlEngine,
-    node: &Node,
+    node: &PipelineNode,
     facts: impl Fn(usize) -> Option<RowFacts>,
 ) -> Option<RowFacts> {
     match &node.kind {
@@ -257,7 +257,7 @@ pub(super) fn mutate(
     for sink in mutant
         .sinks
         .iter_mut()
-        .filter(|sink| sink.route != Route::Invalid)
+        .filter(|sink| sink.route != RowRoute::Invalid)
     {
         let input = sink.input.index();
         retype_sink(
@@ -295,7 +295,7 @@ fn check_contract(
         RowFacts::new(contract.schema()),
         SqlTyper {
             engine,
-            bindings: &Bindings::new(),
+            bindings: &SqlBindings::new(),
         },
     );
     (fits
@@ -307,7 +307,7 @@ fn check_contract(
 }
 
 fn retype_sink(typer: SqlTyper<'_>, sink: &mut SinkNode, new: &Schema, old: &Schema) -> Option<()> {
-    if let Route::When(sql) = &sink.route {
+    if let RowRoute::When(sql) = &sink.route {
         RowFacts::new(new.clone())
             .is_condition(typer, sql)
             .then_some(())?;

@@ -2,10 +2,10 @@
 
 use super::tokens::TokenizedSql;
 use runi_lang::check::is_never_null;
-use runi_model::contract::{Contract, Field, OnFail, Reference, ValueRange};
+use runi_model::contract::{Contract, Field, ForeignKey, OnFail, ValueRange};
 use runi_model::ir::{RowAction, RowsNode};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Bindings, Canonical, Conjunct, SqlEngine, TypedExpr, quote_name};
+use runi_model::sql::{CanonicalSql, Conjunct, SqlBindings, SqlEngine, TypedExpr, quote_name};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use std::sync::Arc;
 #[derive(Clone, Copy)]
 pub(super) struct SqlTyper<'a> {
     pub(super) engine: &'a dyn SqlEngine,
-    pub(super) bindings: &'a Bindings,
+    pub(super) bindings: &'a SqlBindings,
 }
 
 /// A condition that is false for no row.
 #[derive(Debug, Clone)]
 pub(super) struct KnownCondition {
     /// The text, the columns that it reads, and its parameters.
-    written: Arc<(String, Schema, Bindings)>,
+    written: Arc<(String, Schema, SqlBindings)>,
     /// The names that these columns have now.
     called: BTreeMap<String, String>,
     conjuncts: Vec<Conjunct>,
@@ -52,7 +52,7 @@ pub(super) struct RowFacts {
     pub(super) keys: Vec<Vec<String>>,
     /// Fields of earlier contracts whose rules the values keep.
     pub(super) fields: Vec<Field>,
-    pub(super) references: Vec<Reference>,
+    pub(super) references: Vec<ForeignKey>,
     /// The contract of the source, if these are all of its valid rows. References to the contract find their values in them.
     pub(super) source_of: Option<String>,
 }
@@ -69,7 +69,7 @@ impl RowFacts {
         typer.engine.expr(sql, &self.schema, typer.bindings).ok()
     }
 
-    pub(super) fn form(&self, typer: SqlTyper<'_>, sql: &str) -> Option<Canonical> {
+    pub(super) fn form(&self, typer: SqlTyper<'_>, sql: &str) -> Option<CanonicalSql> {
         typer
             .engine
             .canonical_expr(sql, &self.schema, typer.bindings)
@@ -108,7 +108,7 @@ impl RowFacts {
             .iter()
             .flat_map(|known| known.conjuncts.clone())
             .collect();
-        let mut known = Canonical {
+        let mut known = CanonicalSql {
             form: String::new(),
             unordered: String::new(),
             conjuncts,
@@ -285,7 +285,7 @@ impl RowFacts {
                 .references
                 .iter()
                 .filter_map(|old| {
-                    Some(Reference {
+                    Some(ForeignKey {
                         column: new(&old.column)?,
                         ..old.clone()
                     })

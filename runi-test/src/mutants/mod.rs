@@ -31,15 +31,15 @@ mod tokens;
 mod values;
 
 pub(crate) use contracts::without_comments;
-pub use report::{MutantCounts, Report, Survivor, Untested};
+pub use report::{MutantCounts, MutationReport, ReportedMutant, UntestedItem};
 
 use crate::case::TestCase;
 use crate::error::TestError;
-use crate::fingerprint::Fingerprint;
+use crate::fingerprint::TestFingerprint;
 use crate::parallel;
-use crate::partition::Partition;
-use crate::report::{Outcome, TestResult};
-use crate::suite::{Definition, Selection, Suite, Test};
+use crate::partition::TestPartition;
+use crate::report::{TestOutcome, TestResult};
+use crate::suite::{SuiteTest, TestDefinition, TestSelection, TestSuite};
 use edit::{PipelineEdit, mutate};
 use runi_lang::ast::StepDef;
 use runi_lang::check::ContractEntry;
@@ -88,27 +88,27 @@ enum MutantVerdict {
 }
 
 /// The mutants of a workspace, ready to run.
-pub struct Mutants<'a> {
-    suite: Suite<'a>,
+pub struct MutantSet<'a> {
+    suite: TestSuite<'a>,
     subjects: Vec<MutationSubject>,
     tests: BTreeMap<usize, BaselineTest>,
     /// The effects by the index of the subject.
     mutants: Vec<(SourceMutation, BTreeMap<usize, MutationEffect>)>,
-    untested: Vec<Untested>,
+    untested: Vec<UntestedItem>,
 }
 
-impl<'a> Mutants<'a> {
+impl<'a> MutantSet<'a> {
     /// Finds the mutants in the selected scenarios and steps, and in the steps and contracts that these scenarios use. All tests that reach
     /// a mutant judge it, also those that are not selected. Parts with a `known` fingerprint have no mutants.
     ///
     /// # Errors
     /// The results of the tests that fail without a mutant.
     pub fn find(
-        suite: Suite<'a>,
-        selection: &Selection,
-        known: &BTreeSet<Fingerprint>,
+        suite: TestSuite<'a>,
+        selection: &TestSelection,
+        known: &BTreeSet<TestFingerprint>,
     ) -> Result<Self, Vec<TestResult>> {
-        let tests = suite.tests(&Selection::default());
+        let tests = suite.tests(&TestSelection::default());
         let mut cases = BTreeMap::new();
         let mut subjects = subjects(&suite, selection, &tests, &mut cases);
         let place = |site: &MutationSite| (site.path.clone(), site.bytes.start, site.bytes.end);
@@ -141,7 +141,7 @@ impl<'a> Mutants<'a> {
                 .filter(|subject| subject.is_selected && subject.tests.is_empty())
                 .map(|subject| {
                     let Pipeline { slug, origin, .. } = &subject.pipeline;
-                    Untested {
+                    UntestedItem {
                         kind: "scenario",
                         name: slug.clone(),
                         path: origin.path.clone(),
@@ -151,7 +151,7 @@ impl<'a> Mutants<'a> {
         );
 
         // An example that cannot be prepared has no subject.
-        let is_broken = |at: &usize| matches!(tests.get(*at), Some(Test { definition: Definition::StepExample(step, _), .. }) if selection.has_step(&step.name.value));
+        let is_broken = |at: &usize| matches!(tests.get(*at), Some(SuiteTest { definition: TestDefinition::StepExample(step, _), .. }) if selection.has_step(&step.name.value));
         let broken: Vec<usize> = (0..tests.len())
             .filter(|at| is_broken(at) && !cases.contains_key(at))
             .collect();
@@ -204,10 +204,10 @@ impl<'a> Mutants<'a> {
 
     /// The fingerprints of all parts that have mutants.
     #[must_use]
-    pub fn fingerprints(suite: &Suite<'_>) -> BTreeSet<Fingerprint> {
-        let all = Selection::default();
+    pub fn fingerprints(suite: &TestSuite<'_>) -> BTreeSet<TestFingerprint> {
+        let all = TestSelection::default();
         let subjects = subjects(suite, &all, &suite.tests(&all), &mut BTreeMap::new());
-        let mut found: BTreeSet<Fingerprint> = subjects
+        let mut found: BTreeSet<TestFingerprint> = subjects
             .iter()
             .flat_map(|subject| &subject.sites)
             .map(|site| site.fingerprint)
@@ -232,7 +232,7 @@ impl<'a> Mutants<'a> {
         self.mutants.len()
     }
 
-    pub fn keep_only(&mut self, partition: Partition) {
+    pub fn keep_only(&mut self, partition: TestPartition) {
         self.mutants.retain(|(change, _)| {
             partition.has(&format!(
                 "{}:{}:{}",
@@ -247,7 +247,7 @@ impl<'a> Mutants<'a> {
     ///
     /// # Errors
     /// A file cannot be read or written. This must not count as a test that notices a mutant.
-    pub fn run(self, progress: &(dyn Fn() + Sync)) -> Result<Report, TestError> {
+    pub fn run(self, progress: &(dyn Fn() + Sync)) -> Result<MutationReport, TestError> {
         let Self {
             suite,
             subjects,
@@ -263,13 +263,13 @@ impl<'a> Mutants<'a> {
             verdict
         });
 
-        let mut report = Report {
+        let mut report = MutationReport {
             untested,
-            ..Report::default()
+            ..MutationReport::default()
         };
         for ((change, _), verdict) in mutants.iter().zip(verdicts) {
             let shown = |tests: Vec<String>| {
-                Survivor::new(
+                ReportedMutant::new(
                     change,
                     &suite.workspace.text(&change.path).unwrap_or_default(),
                     tests,
@@ -310,9 +310,9 @@ impl<'a> Mutants<'a> {
 
 /// All scenarios, and all examples of steps. `cases` gets the cases of these examples, by the index of the test.
 fn subjects(
-    suite: &Suite<'_>,
-    selection: &Selection,
-    tests: &[Test<'_>],
+    suite: &TestSuite<'_>,
+    selection: &TestSelection,
+    tests: &[SuiteTest<'_>],
     cases: &mut BTreeMap<usize, TestCase>,
 ) -> Vec<MutationSubject> {
     let lookup = suite.workspace.lookup();
@@ -327,14 +327,14 @@ fn subjects(
     let mut of_scenarios: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, test) in tests.iter().enumerate() {
         match &test.definition {
-            Definition::Golden(pipeline, _)
-            | Definition::ScenarioExample(pipeline, _)
-            | Definition::Properties(pipeline, _) => {
+            TestDefinition::Golden(pipeline, _)
+            | TestDefinition::ScenarioExample(pipeline, _)
+            | TestDefinition::Properties(pipeline, _) => {
                 of_scenarios.entry(&pipeline.slug).or_default().push(at)
             }
             // Its expectation follows from the contracts, so it would follow a real mistake in them.
-            Definition::Synthetic(..) => {}
-            Definition::StepExample(step, _) => {
+            TestDefinition::Synthetic(..) => {}
+            TestDefinition::StepExample(step, _) => {
                 let Ok(case) = suite.case(test) else { continue };
                 let sites = sites(&case.pipeline, &PipelineSource::Step(&test.path, step));
                 subjects.push(MutationSubject {
@@ -373,7 +373,7 @@ fn subjects(
 }
 
 /// The tests of a package are the business of its authors.
-fn is_in_package(suite: &Suite<'_>, path: &str) -> bool {
+fn is_in_package(suite: &TestSuite<'_>, path: &str) -> bool {
     suite
         .workspace
         .manifest()
@@ -384,11 +384,11 @@ fn is_in_package(suite: &Suite<'_>, path: &str) -> bool {
 
 /// The reusable steps without examples that no tested scenario uses.
 fn untested_steps(
-    suite: &Suite<'_>,
-    selection: &Selection,
-    known: &BTreeSet<Fingerprint>,
+    suite: &TestSuite<'_>,
+    selection: &TestSelection,
+    known: &BTreeSet<TestFingerprint>,
     subjects: &[MutationSubject],
-) -> Vec<Untested> {
+) -> Vec<UntestedItem> {
     let (lookup, mut untested) = (suite.workspace.lookup(), Vec::new());
     let tested = subjects
         .iter()
@@ -416,7 +416,7 @@ fn untested_steps(
                 && tested.range((path, start)..(path, end)).next().is_none()
             {
                 let line = LineIndex::new(&text).position(step.name.range.start()).line;
-                untested.push(Untested {
+                untested.push(UntestedItem {
                     kind: "step",
                     name: step.display_name(),
                     path: path.to_owned(),
@@ -430,16 +430,16 @@ fn untested_steps(
 }
 
 /// The fingerprints of the SQL texts of a reusable step. `text` is that of its file.
-fn parts(step: &StepDef, text: &str) -> impl Iterator<Item = Fingerprint> {
+fn parts(step: &StepDef, text: &str) -> impl Iterator<Item = TestFingerprint> {
     step.body
         .sql()
-        .map(move |sql| Fingerprint::of_part(&step.display_name(), text, &sql.range.into()))
+        .map(move |sql| TestFingerprint::of_part(&step.display_name(), text, &sql.range.into()))
 }
 
 /// Prepares each test once, and runs it without mutants. Returns the results of those that fail.
 fn prepare(
-    suite: &Suite<'_>,
-    tests: BTreeMap<usize, &Test<'_>>,
+    suite: &TestSuite<'_>,
+    tests: BTreeMap<usize, &SuiteTest<'_>>,
     mut cases: BTreeMap<usize, TestCase>,
 ) -> Result<BTreeMap<usize, BaselineTest>, Vec<TestResult>> {
     let cases: Vec<Option<TestCase>> = tests
@@ -448,7 +448,7 @@ fn prepare(
         .collect();
     let times = parallel::map(cases.iter(), |case| {
         let (case, start) = (case.as_ref()?, Instant::now());
-        matches!(case.run(&case.pipeline), Outcome::Passed).then(|| start.elapsed().as_nanos())
+        matches!(case.run(&case.pipeline), TestOutcome::Passed).then(|| start.elapsed().as_nanos())
     });
 
     let (mut prepared, mut failed) = (BTreeMap::new(), Vec::new());
@@ -507,12 +507,12 @@ fn judge(
     let mut is_invalid = false;
     for (_, test, pipeline) in &runs {
         match test.case.run_mutant(pipeline, contracts) {
-            Outcome::Passed => {}
-            Outcome::Broken { message } if message.starts_with(IO_FAILED.id) => {
+            TestOutcome::Passed => {}
+            TestOutcome::Broken { message } if message.starts_with(IO_FAILED.id) => {
                 return Err(TestError::MutantIo(message));
             }
             // The engine cannot plan it.
-            Outcome::Broken { message } if message.starts_with(ENGINE_FAILED.id) => {
+            TestOutcome::Broken { message } if message.starts_with(ENGINE_FAILED.id) => {
                 is_invalid = true
             }
             _ => return Ok(MutantVerdict::Caught),

@@ -7,17 +7,17 @@ use std::fmt::{self, Write as _};
 
 /// It has text of source files, and never values of rows.
 #[derive(Debug, Default, Serialize)]
-pub struct Report {
+pub struct MutationReport {
     pub counts: MutantCounts,
     /// In the order of their files and locations.
-    pub survivors: Vec<Survivor>,
-    pub untested: Vec<Untested>,
+    pub survivors: Vec<ReportedMutant>,
+    pub untested: Vec<UntestedItem>,
     /// The mutants with type errors. No test has judged them.
-    pub invalid: Vec<Survivor>,
+    pub invalid: Vec<ReportedMutant>,
     /// The mutants that a proof has hidden, so that a reader can check it.
-    pub equivalent: Vec<Survivor>,
+    pub equivalent: Vec<ReportedMutant>,
     #[serde(skip)]
-    pub caught: Vec<Survivor>,
+    pub caught: Vec<ReportedMutant>,
 }
 
 /// The number of mutants with each result.
@@ -52,7 +52,7 @@ impl fmt::Display for MutantCounts {
 
 /// A change that no test notices. All other mutants have the same form, without tests.
 #[derive(Debug, Serialize)]
-pub struct Survivor {
+pub struct ReportedMutant {
     pub operator: &'static str,
     pub path: String,
     /// Counted from 1, as `column` is.
@@ -70,7 +70,7 @@ pub struct Survivor {
 
 /// A scenario or a reusable step that no test runs.
 #[derive(Debug, Serialize)]
-pub struct Untested {
+pub struct UntestedItem {
     /// `scenario` or `step`.
     pub kind: &'static str,
     pub name: String,
@@ -78,7 +78,7 @@ pub struct Untested {
     pub line: usize,
 }
 
-impl Survivor {
+impl ReportedMutant {
     /// `text` is that of the file.
     pub(super) fn new(change: &SourceMutation, text: &str, tests: Vec<String>) -> Self {
         let [head, original, tail] = [
@@ -139,7 +139,7 @@ impl Survivor {
     }
 }
 
-impl Untested {
+impl UntestedItem {
     #[must_use]
     pub fn to_text(&self) -> String {
         format!(
@@ -149,7 +149,7 @@ impl Untested {
     }
 }
 
-impl Report {
+impl MutationReport {
     /// Whether the tests notice everything that they can.
     #[must_use]
     pub fn is_ok(&self) -> bool {
@@ -160,8 +160,8 @@ impl Report {
     pub fn to_text(&self) -> String {
         self.survivors
             .iter()
-            .map(Survivor::to_text)
-            .chain(self.untested.iter().map(Untested::to_text))
+            .map(ReportedMutant::to_text)
+            .chain(self.untested.iter().map(UntestedItem::to_text))
             .collect()
     }
 }

@@ -7,14 +7,14 @@ use super::operators::patches;
 use super::result::AggregatedView;
 use super::scopes::QueryScopes;
 use super::tokens::TokenizedSql;
-use crate::fingerprint::Fingerprint;
+use crate::fingerprint::TestFingerprint;
 use crate::pipelines::{self, contract_of};
 use runi_lang::ast::{DoBlock, ScenarioDef, SinkRoute, SpannedSql, StepAction, StepBody, StepDef};
 use runi_lang::check::WorkspaceLookup;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::OnFail;
-use runi_model::ir::{Condition, NodeKind, Pipeline, Route, RowAction, RowsNode};
-use runi_model::sql::{Bindings, SqlEngine, cast_sql, quote_name};
+use runi_model::ir::{NodeKind, Pipeline, RowAction, RowCondition, RowRoute, RowsNode};
+use runi_model::sql::{SqlBindings, SqlEngine, cast_sql, quote_name};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(super) struct MutationSite {
     pub(super) bytes: Range<usize>,
     /// The reusable step that it belongs to.
     pub(super) step: Option<String>,
-    pub(super) fingerprint: Fingerprint,
+    pub(super) fingerprint: TestFingerprint,
     content: SiteContent,
 }
 
@@ -53,7 +53,7 @@ enum SiteContent {
         slot: SqlSlot,
         compiled: Range<usize>,
         role: ClauseRole,
-        bindings: Bindings,
+        bindings: SqlBindings,
     },
     Whole(SiteMutation),
 }
@@ -143,7 +143,7 @@ impl<'a> SiteFinder<'a> {
     }
 
     pub(super) fn find(mut self, source: &PipelineSource<'_>) -> Vec<MutationSite> {
-        let (pipeline, engine, none) = (self.pipeline, self.engine, Bindings::new());
+        let (pipeline, engine, none) = (self.pipeline, self.engine, SqlBindings::new());
         let mut facts: Vec<RowFacts> = Vec::new();
         for (at, node) in pipeline.nodes.iter().enumerate() {
             self.node(at, source, &facts);
@@ -193,7 +193,7 @@ impl<'a> SiteFinder<'a> {
     }
 
     fn add(&mut self, bytes: Range<usize>, content: SiteContent) {
-        let fingerprint = Fingerprint::of_part(&self.owner, &self.text, &bytes);
+        let fingerprint = TestFingerprint::of_part(&self.owner, &self.text, &bytes);
         self.sites.push(MutationSite {
             path: self.path.clone(),
             bytes,
@@ -210,7 +210,7 @@ impl<'a> SiteFinder<'a> {
         compiled: &str,
         slot: SqlSlot,
         role: ClauseRole,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) {
         // The compiler ends the text in a cast with a line break.
         let compiled = compiled
@@ -479,7 +479,7 @@ impl<'a> SiteFinder<'a> {
         &mut self,
         node: usize,
         body: &StepBody,
-        compiled: &[Condition],
+        compiled: &[RowCondition],
         on_fail: OnFail,
         facts: &RowFacts,
         typer: SqlTyper<'_>,
@@ -565,7 +565,7 @@ impl<'a> SiteFinder<'a> {
             .sinks
             .iter()
             .enumerate()
-            .filter(|(_, sink)| sink.route != Route::Invalid)
+            .filter(|(_, sink)| sink.route != RowRoute::Invalid)
         {
             let Some(mut facts) = facts.get(sink.input.index()).cloned() else {
                 continue;
@@ -575,7 +575,7 @@ impl<'a> SiteFinder<'a> {
                 .iter()
                 .zip(scenario.sink_names())
                 .find(|(_, name)| *name == sink.name);
-            if let (Some(SinkRoute::When(sql)), Route::When(compiled)) =
+            if let (Some(SinkRoute::When(sql)), RowRoute::When(compiled)) =
                 (written.map(|(written, _)| &written.route), &sink.route)
             {
                 self.enter(&pipeline.origin.path, &pipeline.slug);

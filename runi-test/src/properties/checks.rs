@@ -14,11 +14,13 @@ use crate::synth::random::{index, of_text};
 use crate::table::TestTable;
 use chrono::{DateTime, NaiveTime, TimeDelta, Utc};
 use runi_engine::EngineError;
-use runi_io::Blame;
+use runi_io::ErrorCategory;
 use runi_model::contract::OnFail;
-use runi_model::diagnostic::Code;
+use runi_model::diagnostic::DiagnosticCode;
 use runi_model::diagnostics::properties as codes;
-use runi_model::ir::{Node, NodeId, NodeKind, Origin, Pipeline, Route, SinkNode, WriteMode};
+use runi_model::ir::{
+    NodeId, NodeKind, Pipeline, PipelineNode, RowRoute, SinkNode, SourceOrigin, WriteMode,
+};
 use runi_model::record::{RuleCount, RunRecord, StageKind, StageRecord};
 use runi_model::sql::{ColumnRef, Influence};
 use runi_model::text::plural;
@@ -44,19 +46,25 @@ pub(super) enum PipelineProperty {
 /// A property that does not hold.
 #[derive(Debug, Clone)]
 pub(super) struct PropertyViolation {
-    pub(super) code: &'static Code,
+    pub(super) code: &'static DiagnosticCode,
     /// The step or the sink.
     pub(super) on: String,
     /// Tells breaches with the same code and location apart.
     pub(super) rule: String,
     pub(super) message: String,
-    pub(super) origin: Origin,
+    pub(super) origin: SourceOrigin,
     /// The rows that the sink `on` should have got. `None` if no row should have been quarantined.
     pub(super) expected: Option<TestTable>,
 }
 
 impl PropertyViolation {
-    fn new(code: &'static Code, on: &str, rule: &str, origin: &Origin, message: String) -> Self {
+    fn new(
+        code: &'static DiagnosticCode,
+        on: &str,
+        rule: &str,
+        origin: &SourceOrigin,
+        message: String,
+    ) -> Self {
         Self {
             code,
             on: on.to_owned(),
@@ -73,7 +81,7 @@ impl PropertyViolation {
 
     /// A breach if a sink has got other rows than `expected`.
     fn unless_equal(
-        code: &'static Code,
+        code: &'static DiagnosticCode,
         sink: &SinkNode,
         actual: &ComparableOutput,
         expected: &ComparableOutput,
@@ -141,7 +149,7 @@ impl<'a> PropertyChecker<'a> {
         self.original
             .sinks
             .iter()
-            .filter(|sink| sink.route != Route::Invalid)
+            .filter(|sink| sink.route != RowRoute::Invalid)
     }
 
     /// The properties that apply to the scenario.
@@ -173,7 +181,7 @@ impl<'a> PropertyChecker<'a> {
             .pipeline
             .sources()
             .zip(0..)
-            .map(|((node, _), id)| Node {
+            .map(|((node, _), id)| PipelineNode {
                 id: NodeId(id),
                 ..node.clone()
             })
@@ -195,7 +203,7 @@ impl<'a> PropertyChecker<'a> {
         };
 
         let (code, stage) = match source {
-            _ if source.blame() != Blame::Data => return Err(error),
+            _ if source.category() != ErrorCategory::Data => return Err(error),
             EngineError::Sql(QueryError::Query { stage, .. })
             | EngineError::RuleFailed { stage, .. } => (&codes::FAILS, stage.as_str()),
             EngineError::RowsLost { stage, .. } => (&codes::UNACCOUNTED, stage.as_str()),
@@ -278,7 +286,7 @@ impl<'a> PropertyChecker<'a> {
     }
 
     /// The step that a stage belongs to, and the rest of the stage's name.
-    fn step_of<'s>(&self, stage: &'s StageRecord) -> Option<(&Node, &'s str)> {
+    fn step_of<'s>(&self, stage: &'s StageRecord) -> Option<(&PipelineNode, &'s str)> {
         let mut nodes = self
             .original
             .nodes
@@ -330,7 +338,7 @@ impl<'a> PropertyChecker<'a> {
         index: usize,
         RuleCount { rule, title, .. }: &RuleCount,
     ) -> Option<PropertyViolation> {
-        let of_contract = |on: &str, origin: &Origin, name: &str| {
+        let of_contract = |on: &str, origin: &SourceOrigin, name: &str| {
             PropertyViolation::new(
                 &codes::BROKEN_CONTRACT,
                 on,

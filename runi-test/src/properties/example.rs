@@ -3,7 +3,7 @@
 use super::source::{SyntheticSource, size};
 use crate::capture::INVALID;
 use crate::example::scenario_case;
-use crate::report::Outcome;
+use crate::report::TestOutcome;
 use crate::table::TestTable;
 use runi_lang::ast::{self, ExamplesBlock, Spanned, TagArgs};
 use runi_lang::lower;
@@ -88,7 +88,7 @@ impl GeneratedExample {
             .filter(|_| parsed.problems.is_empty());
         example.is_some_and(|example| {
             scenario_case(pipeline, example)
-                .is_ok_and(|case| matches!(case.run(pipeline), Outcome::Passed))
+                .is_ok_and(|case| matches!(case.run(pipeline), TestOutcome::Passed))
         })
     }
 

@@ -3,13 +3,13 @@
 use super::sql::{ResolvedToken, mentions, parts};
 use crate::pipelines::contracts_mut;
 use crate::rules::key_name;
-use crate::suite::Suite;
+use crate::suite::TestSuite;
 use runi_lang::check::WorkspaceLookup;
-use runi_model::contract::{Accept, Contract, Duplicates, OnFail};
-use runi_model::ir::{Condition, Node, NodeKind, Pipeline, RowAction, RowsNode};
+use runi_model::contract::{AcceptedChange, Contract, DuplicatePolicy, OnFail};
+use runi_model::ir::{NodeKind, Pipeline, PipelineNode, RowAction, RowCondition, RowsNode};
 use runi_model::name::slug;
 use runi_model::scalar::Date;
-use runi_model::sql::{Bindings, ColumnRef, Influence};
+use runi_model::sql::{ColumnRef, Influence, SqlBindings};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -21,11 +21,11 @@ pub(crate) struct DeclaredIntent {
     /// The fields of `@release`, without their contracts.
     pub(super) released: BTreeSet<String>,
     /// The `@accept` tags that have not expired.
-    pub(super) accepted: Vec<Accept>,
+    pub(super) accepted: Vec<AcceptedChange>,
 }
 
 impl DeclaredIntent {
-    pub(crate) fn of(suite: &Suite<'_>, pipeline: &Pipeline) -> Self {
+    pub(crate) fn of(suite: &TestSuite<'_>, pipeline: &Pipeline) -> Self {
         let mut intent = Self::default();
         let Some(feature) = suite.workspace.feature(&pipeline.origin.path) else {
             return intent;
@@ -45,7 +45,7 @@ impl DeclaredIntent {
             } else {
                 Vec::new()
             };
-            let policy = |node: &Node| match &node.kind {
+            let policy = |node: &PipelineNode| match &node.kind {
                 NodeKind::Rows(rows) => Some(rows.on_fail),
                 NodeKind::Query(query) => Some(query.on_fail),
                 NodeKind::Source(_) => None,
@@ -89,7 +89,7 @@ impl DeclaredIntent {
 }
 
 /// Whether a step sets a column that `sql` reads, or filters by one.
-fn decides(rows: &RowsNode, sql: &str, bindings: &Bindings, columns: &Node) -> bool {
+fn decides(rows: &RowsNode, sql: &str, bindings: &SqlBindings, columns: &PipelineNode) -> bool {
     let mut read = columns
         .schema
         .names()
@@ -108,8 +108,8 @@ fn decides(rows: &RowsNode, sql: &str, bindings: &Bindings, columns: &Node) -> b
 }
 
 /// Whether a condition is `column is not null` for a copy of an optional field. This is how a scenario quarantines the rows without a value.
-fn asks_for_a_value(pipeline: &Pipeline, condition: &Condition) -> bool {
-    let parts = parts(&condition.sql, &Bindings::new());
+fn asks_for_a_value(pipeline: &Pipeline, condition: &RowCondition) -> bool {
+    let parts = parts(&condition.sql, &SqlBindings::new());
     let [
         ResolvedToken::Name(column),
         ResolvedToken::Name(is),
@@ -140,7 +140,7 @@ fn asks_for_a_value(pipeline: &Pipeline, condition: &Condition) -> bool {
 }
 
 /// Whether a `@then` is about the work of its own step.
-pub(super) fn is_promise(pipeline: &Pipeline, node: &Node, then: &Condition) -> bool {
+pub(super) fn is_promise(pipeline: &Pipeline, node: &PipelineNode, then: &RowCondition) -> bool {
     match &node.kind {
         NodeKind::Rows(rows) => decides(rows, &then.sql, &rows.bindings, node),
         NodeKind::Query(_) => !asks_for_a_value(pipeline, then),
@@ -149,9 +149,13 @@ pub(super) fn is_promise(pipeline: &Pipeline, node: &Node, then: &Condition) -> 
 }
 
 /// Whether the check of a `Then` line is about the work of `node`, or of a step before it.
-pub(super) fn is_promised_check(pipeline: &Pipeline, node: &Node, check: &Condition) -> bool {
+pub(super) fn is_promised_check(
+    pipeline: &Pipeline,
+    node: &PipelineNode,
+    check: &RowCondition,
+) -> bool {
     let mut at = Some(node);
-    while let Some(Node {
+    while let Some(PipelineNode {
         kind: NodeKind::Rows(rows),
         ..
     }) = at
@@ -163,7 +167,7 @@ pub(super) fn is_promised_check(pipeline: &Pipeline, node: &Node, check: &Condit
     }
     matches!(
         at,
-        Some(Node {
+        Some(PipelineNode {
             kind: NodeKind::Query(_),
             ..
         })
@@ -171,8 +175,8 @@ pub(super) fn is_promised_check(pipeline: &Pipeline, node: &Node, check: &Condit
 }
 
 /// An `@assert` with a number, such as `rows(Sold) > 100`, is about real data.
-pub(super) fn compares_only_counts(assert: &Condition) -> bool {
-    !parts(&assert.sql, &Bindings::new())
+pub(super) fn compares_only_counts(assert: &RowCondition) -> bool {
+    !parts(&assert.sql, &SqlBindings::new())
         .iter()
         .any(|part| matches!(part, ResolvedToken::Number(number) if number != "0"))
 }
@@ -234,7 +238,7 @@ pub(super) fn chooses_a_row(contract: &Contract, rule: &str) -> bool {
             .iter()
             .filter_map(|field| field.rules.unique.as_ref()),
     );
-    keys.any(|key| key.duplicates != Duplicates::RejectAll && key_name(key) == rule)
+    keys.any(|key| key.duplicates != DuplicatePolicy::RejectAll && key_name(key) == rule)
 }
 
 /// Whether the contract says that rows may break this rule.

@@ -20,15 +20,15 @@ mod source;
 mod sql;
 
 pub(crate) use intent::DeclaredIntent;
-pub use propose::{ExampleProposal, Proposals};
+pub use propose::{ExampleProposal, ExampleProposals};
 
 use crate::capture::CaptureError;
 use crate::error::TestError;
-use crate::report::Outcome;
+use crate::report::TestOutcome;
 use crate::table::TestTable;
 use checks::{PipelineProperty, PropertyChecker, PropertyResult, PropertyViolation};
 use example::GeneratedExample;
-use runi_model::contract::Accept;
+use runi_model::contract::AcceptedChange;
 use runi_model::diagnostics::properties as codes;
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::record::{RunRecord, StageKind};
@@ -43,7 +43,7 @@ const MAX_FINDINGS: usize = 8;
 const FIRST_SAMPLES: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Settings {
+pub struct PropertySettings {
     /// The rows of each source in a sample.
     pub rows: u64,
     pub seed: u64,
@@ -86,8 +86,8 @@ impl PropertyFinding {
 pub(crate) fn check(
     pipeline: &Pipeline,
     intent: &DeclaredIntent,
-    settings: Settings,
-) -> Result<Outcome, TestError> {
+    settings: PropertySettings,
+) -> Result<TestOutcome, TestError> {
     let sources = SyntheticSource::all(pipeline)?;
     let samples = samples(pipeline, &sources, settings)?;
     let others = samples
@@ -156,7 +156,7 @@ pub(crate) fn check(
 
     let mut findings = Vec::new();
     for (violation, property, sample) in &found {
-        let covers = |accept: &&Accept| {
+        let covers = |accept: &&AcceptedChange| {
             accept.rule == violation.code.id
                 && accept.on.as_ref().is_none_or(|on| *on == violation.on)
         };
@@ -186,9 +186,9 @@ pub(crate) fn check(
 
     let notes = notes.into_iter().collect();
     Ok(if findings.is_empty() {
-        Outcome::Held { notes }
+        TestOutcome::Held { notes }
     } else {
-        Outcome::Violated { findings, notes }
+        TestOutcome::Violated { findings, notes }
     })
 }
 

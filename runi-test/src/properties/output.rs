@@ -5,7 +5,7 @@ use crate::capture::{CaptureError, CapturedRun, TestInputs};
 use crate::table::{TestRow, TestTable};
 use runi_engine::EngineError;
 use runi_model::contract::Mask;
-use runi_model::ir::{Location, SinkNode};
+use runi_model::ir::{DataLocation, SinkNode};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub(super) fn add_input(
     }
     inputs.locations.insert(
         name.to_owned(),
-        Location::new(format!("{stem}-*.csv"), TestTable::input_format()),
+        DataLocation::new(format!("{stem}-*.csv"), TestTable::input_format()),
     );
     Ok(())
 }

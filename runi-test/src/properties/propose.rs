@@ -1,6 +1,6 @@
 //! Proposes examples that cover what no test covers. They expect what the scenario writes today.
 
-use super::Settings;
+use super::PropertySettings;
 use super::example::GeneratedExample;
 use super::output::{ComparableOutput, inputs, printable};
 use super::samples::{InputSample, samples};
@@ -8,15 +8,15 @@ use super::shrink::{filled, shrink};
 use super::source::{SyntheticSource, remove_orphans};
 use super::sql::{names, with_clock};
 use crate::capture::{CapturedRun, INVALID, capture};
-use crate::coverage::{Coverage, Item};
+use crate::coverage::{CoverageItem, CoverageReport};
 use crate::error::TestError;
-use crate::suite::{Definition, Selection, Suite, Test};
+use crate::suite::{SuiteTest, TestDefinition, TestSelection, TestSuite};
 use crate::table::TestTable;
 use chrono::{TimeDelta, Utc};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, MAX_BYTES, parse};
 use runi_lang::workspace::manifest::PACKAGES;
-use runi_model::ir::{Pipeline, Route};
+use runi_model::ir::{Pipeline, RowRoute};
 use runi_model::name::slug;
 use runi_model::record::StageKind;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,31 +36,31 @@ pub struct ExampleProposal {
     pub scenario: String,
     /// The `Examples:` block.
     pub text: String,
-    pub covers: Vec<Item>,
+    pub covers: Vec<CoverageItem>,
     /// Where the scenario ends, in bytes.
     end: usize,
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Proposals {
+pub struct ExampleProposals {
     pub examples: Vec<ExampleProposal>,
     /// What neither a test nor a proposal covers.
-    pub unreached: Vec<Item>,
+    pub unreached: Vec<CoverageItem>,
     /// The scenarios for which there are no rows, each with the reason.
     pub skipped: Vec<(String, String)>,
 }
 
-impl Proposals {
+impl ExampleProposals {
     /// `coverage` is that of the existing tests.
     #[must_use]
     pub fn find(
-        suite: &Suite<'_>,
-        selection: &Selection,
-        coverage: &Coverage,
-        settings: Settings,
+        suite: &TestSuite<'_>,
+        selection: &TestSelection,
+        coverage: &CoverageReport,
+        settings: PropertySettings,
     ) -> Self {
         let mut proposals = Self::default();
-        let mut open: BTreeSet<Item> = coverage.uncovered().cloned().collect();
+        let mut open: BTreeSet<CoverageItem> = coverage.uncovered().cloned().collect();
         let is_own =
             |pipeline: &&Pipeline| !pipeline.origin.path.starts_with(&format!("{PACKAGES}/"));
 
@@ -83,10 +83,10 @@ impl Proposals {
 
     fn add(
         &mut self,
-        suite: &Suite<'_>,
+        suite: &TestSuite<'_>,
         pipeline: &Pipeline,
-        settings: Settings,
-        open: &mut BTreeSet<Item>,
+        settings: PropertySettings,
+        open: &mut BTreeSet<CoverageItem>,
     ) -> Result<(), TestError> {
         let feature = suite.workspace.feature(&pipeline.origin.path);
         let scenario = feature
@@ -100,17 +100,17 @@ impl Proposals {
         let search = ProposalSearch {
             suite,
             pipeline,
-            selection: Selection::of_scenario(&pipeline.slug),
+            selection: TestSelection::of_scenario(&pipeline.slug),
             sources: SyntheticSource::all(pipeline)?,
         };
-        let own: Vec<Item> = Coverage::measure(suite, &search.selection, &[]).items;
+        let own: Vec<CoverageItem> = CoverageReport::measure(suite, &search.selection, &[]).items;
         let mut titles: BTreeSet<String> = scenario
             .examples
             .iter()
             .map(|example| example.title.value.clone())
             .collect();
 
-        let is_done = |open: &BTreeSet<Item>| own.iter().all(|item| !open.contains(item));
+        let is_done = |open: &BTreeSet<CoverageItem>| own.iter().all(|item| !open.contains(item));
         let mut waiting: Vec<(InputSample, usize)> = Vec::new();
         if !is_done(open) {
             waiting.extend(
@@ -132,7 +132,8 @@ impl Proposals {
                 );
                 continue;
             };
-            let wanted: BTreeSet<Item> = reached.intersection(open).take(ITEMS).cloned().collect();
+            let wanted: BTreeSet<CoverageItem> =
+                reached.intersection(open).take(ITEMS).cloned().collect();
             if wanted.is_empty() {
                 continue;
             }
@@ -141,7 +142,7 @@ impl Proposals {
             let Some(example) = search.example(&tables) else {
                 continue;
             };
-            let covers: Vec<Item> = search
+            let covers: Vec<CoverageItem> = search
                 .reached(&tables)
                 .unwrap_or_default()
                 .into_iter()
@@ -175,7 +176,7 @@ impl Proposals {
     ///
     /// # Errors
     /// The path of a file that the compiler could not read afterwards.
-    pub fn files(&self, suite: &Suite<'_>) -> Result<BTreeMap<&str, (String, String)>, &str> {
+    pub fn files(&self, suite: &TestSuite<'_>) -> Result<BTreeMap<&str, (String, String)>, &str> {
         let mut files = BTreeMap::new();
         let mut examples: Vec<&ExampleProposal> = self.examples.iter().collect();
         examples.sort_by_key(|example| example.end);
@@ -236,7 +237,7 @@ impl Proposals {
 fn minimize(
     search: &ProposalSearch<'_>,
     sample: &InputSample,
-    wanted: &BTreeSet<Item>,
+    wanted: &BTreeSet<CoverageItem>,
 ) -> Vec<TestTable> {
     // An example that expects no rows would pass with any mistake.
     let sinks = if sample.is_valid {
@@ -300,31 +301,31 @@ fn unique_title(sample: &InputSample, titles: &mut BTreeSet<String>) -> String {
 }
 
 struct ProposalSearch<'a> {
-    suite: &'a Suite<'a>,
+    suite: &'a TestSuite<'a>,
     pipeline: &'a Pipeline,
-    selection: Selection,
+    selection: TestSelection,
     sources: Vec<SyntheticSource>,
 }
 
 impl ProposalSearch<'_> {
     /// What an example with these tables covers. `None` if it cannot run.
-    fn reached(&self, tables: &[TestTable]) -> Option<BTreeSet<Item>> {
-        let definition = Definition::ScenarioExample(
+    fn reached(&self, tables: &[TestTable]) -> Option<BTreeSet<CoverageItem>> {
+        let definition = TestDefinition::ScenarioExample(
             self.pipeline,
             GeneratedExample::new(&self.sources, tables).to_ast(),
         );
-        let test = Test {
+        let test = SuiteTest {
             name: String::new(),
             path: self.pipeline.origin.path.clone(),
             line: 0,
             definition,
         };
-        let coverage = Coverage::measure(self.suite, &self.selection, &[&test]);
+        let coverage = CoverageReport::measure(self.suite, &self.selection, &[&test]);
         let reached = coverage
             .items
             .into_iter()
             .filter(|item| item.rows > 0)
-            .map(|item| Item { rows: 0, ..item });
+            .map(|item| CoverageItem { rows: 0, ..item });
         coverage.uncounted.is_empty().then(|| reached.collect())
     }
 
@@ -402,7 +403,7 @@ impl ProposalSearch<'_> {
             .pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.route != Route::Invalid)
+            .filter(|sink| sink.route != RowRoute::Invalid)
         {
             let (now, later) = (
                 ComparableOutput::of(&now, sink),

@@ -3,13 +3,13 @@
 //! The generator knows only contracts, so its rows hardly ever meet in a join, tie in a sort, or hit a constant of a condition. Each sample
 //! therefore starts with its rows, and then gets other cells wherever the contract allows them.
 
-use super::Settings;
+use super::PropertySettings;
 use super::source::{SampleCell, SyntheticSource, connect, fit, is_printable, remove_orphans};
 use super::sql::{ResolvedToken, SqlHints};
 use crate::error::TestError;
 use crate::synth::random::{derive, index};
 use crate::synth::scale::{from_integers, scale, to_integers};
-use crate::synth::{Generator, Options, SynthError};
+use crate::synth::{RowGenerator, SynthError, SynthOptions};
 use crate::table::TestTable;
 use runi_formats::plain;
 use runi_io::types::to_arrow;
@@ -52,7 +52,7 @@ impl SampleRng {
 pub(super) fn samples(
     pipeline: &Pipeline,
     sources: &[SyntheticSource],
-    settings: Settings,
+    settings: PropertySettings,
 ) -> Result<Vec<InputSample>, TestError> {
     let fields: Vec<&str> = sources
         .iter()
@@ -190,7 +190,7 @@ fn remove_future(pipeline: &Pipeline, sources: &[SyntheticSource], sample: &mut 
 /// Valid rows, and the same with violating ones at their end.
 fn generate(
     sources: &[SyntheticSource],
-    settings: Settings,
+    settings: PropertySettings,
 ) -> Result<(Vec<TestTable>, Vec<TestTable>), TestError> {
     let entry = |source: &SyntheticSource| ContractEntry {
         binding: Arc::new(ContractBinding {
@@ -200,7 +200,7 @@ fn generate(
         path: Arc::from(""),
     };
     let contracts: Vec<ContractEntry> = sources.iter().map(entry).collect();
-    let mut options = Options::new(settings.rows, settings.seed);
+    let mut options = SynthOptions::new(settings.rows, settings.seed);
 
     let (mut valid, mut violating) = (
         vec![TestTable::default(); sources.len()],
@@ -227,7 +227,7 @@ fn generate(
         (options.rows, options.seed) = (settings.rows, settings.seed.wrapping_add(twins as u64));
 
         let batches = loop {
-            let rows = Generator::new(name, &contracts, &options)
+            let rows = RowGenerator::new(name, &contracts, &options)
                 .and_then(|rows| Ok([rows.batch(0..options.rows)?, rows.violations()?.rows]));
             match rows {
                 Ok(batches) => break batches,

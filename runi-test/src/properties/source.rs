@@ -8,7 +8,7 @@ use arrow::datatypes::SchemaRef;
 use runi_engine::rules::ContractRules;
 use runi_formats::plain;
 use runi_io::types::to_arrow;
-use runi_model::contract::{Contract, Field, Reference};
+use runi_model::contract::{Contract, Field, ForeignKey};
 use runi_model::ir::Pipeline;
 use runi_model::types::DataType;
 use runi_sql::RunClock;
@@ -228,7 +228,7 @@ fn allowed(
     sources: &[SyntheticSource],
     tables: &[TestTable],
     from: &SyntheticSource,
-    reference: &Reference,
+    reference: &ForeignKey,
 ) -> Option<(usize, Vec<String>)> {
     let target = sources
         .iter()

@@ -1,8 +1,8 @@
 //! What the SQL of a scenario tells about interesting rows: its constants, and the columns that it joins.
 
 use chrono::{DateTime, Utc};
-use runi_model::ir::{NodeKind, Pipeline, Route, RowAction};
-use runi_model::sql::{Binding, Bindings};
+use runi_model::ir::{NodeKind, Pipeline, RowAction, RowRoute};
+use runi_model::sql::{SqlBinding, SqlBindings};
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token, Tokenizer};
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ pub(super) enum ResolvedToken {
     Other,
 }
 
-pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<ResolvedToken> {
+pub(super) fn parts(sql: &str, bindings: &SqlBindings) -> Vec<ResolvedToken> {
     let tokens = Tokenizer::new(&GenericDialect {}, sql)
         .tokenize()
         .unwrap_or_default();
@@ -41,17 +41,17 @@ pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<ResolvedToken> {
                 .iter()
                 .find(|(bound, _)| name.strip_prefix('$') == Some(bound))
             {
-                Some((_, Binding::Column(column))) => ResolvedToken::Name(column.clone()),
+                Some((_, SqlBinding::Column(column))) => ResolvedToken::Name(column.clone()),
                 Some((
                     _,
-                    Binding::Value {
+                    SqlBinding::Value {
                         ty,
                         text: Some(text),
                     },
                 )) if ty.is_numeric() => ResolvedToken::Number(text.clone()),
                 Some((
                     _,
-                    Binding::Value {
+                    SqlBinding::Value {
                         text: Some(text), ..
                     },
                 )) => ResolvedToken::Text(text.clone()),
@@ -65,14 +65,14 @@ pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<ResolvedToken> {
     parts
 }
 
-pub(super) fn mentions(sql: &str, bindings: &Bindings, column: &str) -> bool {
+pub(super) fn mentions(sql: &str, bindings: &SqlBindings, column: &str) -> bool {
     parts(sql, bindings)
         .iter()
         .any(|part| matches!(part, ResolvedToken::Name(name) if name == column))
 }
 
 /// Calls `visit` with each expression and each `select` of the steps, checks and routes.
-fn each_sql(pipeline: &mut Pipeline, mut visit: impl FnMut(&mut String, &Bindings)) {
+fn each_sql(pipeline: &mut Pipeline, mut visit: impl FnMut(&mut String, &SqlBindings)) {
     for node in &mut pipeline.nodes {
         match &mut node.kind {
             NodeKind::Source(_) => {}
@@ -110,7 +110,7 @@ fn each_sql(pipeline: &mut Pipeline, mut visit: impl FnMut(&mut String, &Binding
         .iter_mut()
         .for_each(|check| visit(&mut check.condition.sql, &pipeline.variables));
     for sink in &mut pipeline.sinks {
-        if let Route::When(sql) = &mut sink.route {
+        if let RowRoute::When(sql) = &mut sink.route {
             visit(sql, &pipeline.variables);
         }
     }

@@ -1,8 +1,8 @@
 //! The result of a test as Markdown, for a pull request. Names and cells may come from an untrusted author, so all of them are escaped.
 
 use super::{
-    Outcome, SHOWN, TestResult, cell_text, changed_columns, changed_texts, headline, hidden_rows,
-    notes,
+    SHOWN, TestOutcome, TestResult, cell_text, changed_columns, changed_texts, headline,
+    hidden_rows, notes,
 };
 use crate::diff::TableDiff;
 use crate::table::TestRow;
@@ -24,7 +24,7 @@ impl TestResult {
         )];
 
         match &self.outcome {
-            Outcome::Failed {
+            TestOutcome::Failed {
                 differences,
                 quarantined,
             } => {
@@ -43,8 +43,10 @@ impl TestResult {
                     ]);
                 }
             }
-            Outcome::Broken { message } => parts.push(format!("It cannot run: {}", prose(message))),
-            Outcome::Violated { findings, .. } => {
+            TestOutcome::Broken { message } => {
+                parts.push(format!("It cannot run: {}", prose(message)))
+            }
+            TestOutcome::Violated { findings, .. } => {
                 for finding in findings {
                     let (place, message, help) = (
                         code(&finding.place),
@@ -68,7 +70,7 @@ impl TestResult {
                     );
                 }
             }
-            Outcome::Passed | Outcome::Updated | Outcome::Held { .. } => {}
+            TestOutcome::Passed | TestOutcome::Updated | TestOutcome::Held { .. } => {}
         }
 
         parts.join("\n\n") + "\n"

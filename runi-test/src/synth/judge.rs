@@ -5,9 +5,9 @@ use crate::rules::compile_rules;
 use arrow::array::{Array, ArrayRef, RecordBatch, new_null_array};
 use arrow::compute::{cast, concat, interleave};
 use arrow::datatypes::{DataType, SchemaRef};
-use runi_engine::rules::{ContractRules, Verdicts};
-use runi_model::contract::{Contract, Field, Rule};
-use runi_model::sql::Bindings;
+use runi_engine::rules::{ContractRules, RuleVerdicts};
+use runi_model::contract::{Contract, ContractRule, Field};
+use runi_model::sql::SqlBindings;
 use runi_sql::{CompiledExpr, DataFusionEngine, RunClock};
 
 /// How often a row is drawn. If one draw in a hundred is valid, none of a billion rows needs this many.
@@ -21,7 +21,11 @@ pub(super) struct RowValidator {
 }
 
 impl RowValidator {
-    pub(super) fn new(fields: Vec<Field>, rules: Vec<Rule>, clock: RunClock) -> Result<Self> {
+    pub(super) fn new(
+        fields: Vec<Field>,
+        rules: Vec<ContractRule>,
+        clock: RunClock,
+    ) -> Result<Self> {
         let (schema, rules) = compile_rules(
             &Contract {
                 fields,
@@ -39,7 +43,7 @@ impl RowValidator {
 
     pub(super) fn compile(&self, sql: &str) -> Option<CompiledExpr> {
         DataFusionEngine::shared()
-            .compile(sql, &self.schema, &Bindings::new(), self.clock)
+            .compile(sql, &self.schema, &SqlBindings::new(), self.clock)
             .ok()
     }
 
@@ -50,7 +54,7 @@ impl RowValidator {
         )?)
     }
 
-    fn verdicts(&self, columns: &[ArrayRef]) -> Result<Verdicts> {
+    fn verdicts(&self, columns: &[ArrayRef]) -> Result<RuleVerdicts> {
         Ok(self.rules.evaluate(&self.batch(columns)?, &[])?)
     }
 

@@ -45,9 +45,9 @@ pub(super) enum SampleHint {
 
 /// What was learned from a file. It has real values, so it cannot be printed.
 #[derive(Clone)]
-pub struct Profile(Arc<Vec<FieldProfile>>);
+pub struct DataProfile(Arc<Vec<FieldProfile>>);
 
-impl std::fmt::Debug for Profile {
+impl std::fmt::Debug for DataProfile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Profile").finish_non_exhaustive()
     }
@@ -67,7 +67,7 @@ struct FieldProfile {
     real: HashSet<u64>,
 }
 
-impl Profile {
+impl DataProfile {
     /// Reads all rows of `source`, with the types of `contract`. Its references lead to `contracts`.
     ///
     /// # Errors

@@ -32,9 +32,9 @@ pub(crate) mod scale;
 pub(crate) mod text;
 mod violations;
 
-pub use like::Profile;
+pub use like::DataProfile;
 pub use locale::{LOCALES, Locale};
-pub use violations::{SyntheticViolation, Violations};
+pub use violations::{SyntheticViolation, ViolatingRows};
 
 use crate::rules::explicit;
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
@@ -56,10 +56,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How many rows of another contract are referred to, unless [`Options::rows_of`] has its number of rows.
+/// How many rows of another contract are referred to, unless [`SynthOptions::rows_of`] has its number of rows.
 pub const DEFAULT_TARGET_ROWS: u64 = 100;
 
-/// The size of a batch in [`Generator::stream`], and how many are generated at a time.
+/// The size of a batch in [`RowGenerator::stream`], and how many are generated at a time.
 const BATCH_ROWS: u64 = 8192;
 const BATCH_BYTES: u64 = 4 << 20;
 const BATCHES: u64 = 16;
@@ -67,19 +67,19 @@ const BATCHES: u64 = 16;
 const TRIAL_ROWS: u64 = 64;
 
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct SynthOptions {
     pub rows: u64,
     pub seed: u64,
     pub locale: &'static Locale,
     /// The numbers of rows of contracts that references lead to.
     pub rows_of: BTreeMap<String, u64>,
     /// What the rows of a contract should resemble. The profile of a target changes the values that references to it have.
-    pub like: BTreeMap<String, Profile>,
+    pub like: BTreeMap<String, DataProfile>,
     /// The value of `now()` in rules. Nothing else depends on the time.
     pub now: DateTime<Utc>,
 }
 
-impl Options {
+impl SynthOptions {
     #[must_use]
     pub fn new(rows: u64, seed: u64) -> Self {
         Self {
@@ -116,7 +116,7 @@ enum GenerationFailure {
 type Result<T> = std::result::Result<T, GenerationFailure>;
 
 fn engine_error(error: impl std::fmt::Display) -> EngineError {
-    EngineError::Engine {
+    EngineError::Other {
         context: "cannot generate rows".to_owned(),
         message: error.to_string(),
     }
@@ -168,7 +168,7 @@ impl From<ArrowError> for GenerationFailure {
 }
 
 /// The rows of one contract.
-pub struct Generator<'a> {
+pub struct RowGenerator<'a> {
     planner: SynthPlanner<'a>,
     contract: Contract,
     schema: SchemaRef,
@@ -177,7 +177,7 @@ pub struct Generator<'a> {
     batch_rows: u64,
 }
 
-impl<'a> Generator<'a> {
+impl<'a> RowGenerator<'a> {
     /// `contracts` are all contracts of the workspace, because references to a field decide how it is generated.
     ///
     /// # Errors
@@ -185,7 +185,7 @@ impl<'a> Generator<'a> {
     pub fn new(
         name: &str,
         contracts: &'a [ContractEntry],
-        options: &'a Options,
+        options: &'a SynthOptions,
     ) -> std::result::Result<Self, SynthError> {
         let planner = SynthPlanner { contracts, options };
         let plan = || -> Result<Self> {
@@ -276,7 +276,7 @@ impl<'a> Generator<'a> {
             .collect()
     }
 
-    /// The rows with these numbers, counted from 0. Numbers from [`Options::rows`] on are left out.
+    /// The rows with these numbers, counted from 0. Numbers from [`SynthOptions::rows`] on are left out.
     ///
     /// # Errors
     /// When valid rows are so rare that none was found for a number.
@@ -296,7 +296,7 @@ impl<'a> Generator<'a> {
     /// Passes the first `rows` rows to `write`, in order. All cores generate the next batches meanwhile.
     ///
     /// # Errors
-    /// As [`Generator::batch`], and the first error of `write`.
+    /// As [`RowGenerator::batch`], and the first error of `write`.
     pub fn stream(
         &self,
         rows: u64,

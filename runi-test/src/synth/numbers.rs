@@ -5,7 +5,7 @@ use super::random::{below, derive, fraction, shuffle, starting_with};
 use super::scale::{float, position, scale};
 use arrow::datatypes::DataType as ArrowType;
 use runi_engine::EngineError;
-use runi_engine::rules::Bounds;
+use runi_engine::rules::ColumnBounds;
 use runi_io::types::to_arrow;
 use runi_model::contract::Field;
 use runi_model::types::DataType;
@@ -49,11 +49,13 @@ impl NumberDomain {
             .rules
             .range
             .as_ref()
-            .map(|range| Bounds::parse(range, &ty))
+            .map(|range| ColumnBounds::parse(range, &ty))
             .transpose()?
         {
-            Some(Bounds::Whole { lo, hi }) => both(of_type, (lo, hi)),
-            Some(Bounds::Float { lo, hi }) => both(of_type, (position(lo, &ty), position(hi, &ty))),
+            Some(ColumnBounds::Whole { lo, hi }) => both(of_type, (lo, hi)),
+            Some(ColumnBounds::Float { lo, hi }) => {
+                both(of_type, (position(lo, &ty), position(hi, &ty)))
+            }
             None => of_type,
         };
 

@@ -10,7 +10,7 @@ use super::pattern::{MAX_LENGTH, PatternGenerator};
 use super::random::{derive, of_text};
 use super::scale::{scale, to_integers};
 use super::text::{StringGenerator, lengths};
-use super::{DEFAULT_TARGET_ROWS, GenerationFailure, Options, Result, problems};
+use super::{DEFAULT_TARGET_ROWS, GenerationFailure, Result, SynthOptions, problems};
 use crate::rules::explicit;
 use arrow::array::{
     Array, ArrayRef, BooleanArray, StringViewArray, new_empty_array, new_null_array,
@@ -19,7 +19,7 @@ use arrow::compute::{concat, filter};
 use runi_formats::plain;
 use runi_io::types::to_arrow;
 use runi_lang::check::ContractEntry;
-use runi_model::contract::{Contract, Field, Reference};
+use runi_model::contract::{Contract, Field, ForeignKey};
 use runi_model::types::DataType;
 use runi_sql::RunClock;
 use std::collections::HashSet;
@@ -34,7 +34,7 @@ const AWKWARD: &str = "Zoë \"O'Neil\", 東京";
 
 pub(super) struct SynthPlanner<'a> {
     pub contracts: &'a [ContractEntry],
-    pub options: &'a Options,
+    pub options: &'a SynthOptions,
 }
 
 impl SynthPlanner<'_> {
@@ -85,7 +85,7 @@ impl SynthPlanner<'_> {
         contract: &Contract,
         field: &Field,
         rows: u64,
-        path: &[(&str, &Reference)],
+        path: &[(&str, &ForeignKey)],
     ) -> Result<ColumnGenerator> {
         let at = contract
             .fields
@@ -102,7 +102,7 @@ impl SynthPlanner<'_> {
             .collect();
 
         let ty = to_arrow(&field.ty);
-        let is_target = |reference: &Reference| {
+        let is_target = |reference: &ForeignKey| {
             reference.contract == contract.name && reference.target == field.name
         };
         let learned = self
@@ -188,10 +188,10 @@ impl SynthPlanner<'_> {
     fn reference(
         &self,
         from: &Contract,
-        reference: &Reference,
+        reference: &ForeignKey,
         rows: u64,
         is_in_key: bool,
-        path: &[(&str, &Reference)],
+        path: &[(&str, &ForeignKey)],
     ) -> Result<ValueSource> {
         if let Some(start) = path
             .iter()

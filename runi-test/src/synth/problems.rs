@@ -7,8 +7,8 @@ use super::plan::SynthPlanner;
 use super::{GenerationFailure, Result};
 use crate::rules::{explicit, tag_item};
 use runi_lang::check::ContractEntry;
-use runi_model::contract::{Contract, Field, Reference};
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::contract::{Contract, Field, ForeignKey};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::synth::{
     CONTRADICTION, REFERENCE_CIRCLE, TEXT_TOO_LONG, TOO_FEW_VALUES,
 };
@@ -107,7 +107,7 @@ impl RuleRef {
         }
     }
 
-    fn place(&self, entry: &ContractEntry) -> Place {
+    fn span(&self, entry: &ContractEntry) -> DiagnosticSpan {
         let contract = &entry.binding.contract;
         let item = match self {
             Self::Titled(title) => format!(
@@ -129,12 +129,12 @@ impl RuleRef {
             Self::OfField("enum", field) => format!("field/{field}/type"),
             Self::OfField(kind, field) => format!("field/{field}/@{kind}"),
         };
-        place(entry, &item)
+        span(entry, &item)
     }
 }
 
-fn place(entry: &ContractEntry, item: &str) -> Place {
-    Place::item(
+fn span(entry: &ContractEntry, item: &str) -> DiagnosticSpan {
+    DiagnosticSpan::item(
         &*entry.path,
         format!("{}/{item}", entry.binding.contract.name),
     )
@@ -195,12 +195,12 @@ pub(super) fn contradiction(
 
     let message = contradiction_message(name, fields, &needed);
     let first = needed.first().map_or_else(
-        || place(entry, &format!("field/{}", fields.concat())),
-        |rule| rule.place(entry),
+        || span(entry, &format!("field/{}", fields.concat())),
+        |rule| rule.span(entry),
     );
     let mut diagnostic = Diagnostic::new(&CONTRADICTION, first, message).with_label("this rule");
     for rule in needed.iter().skip(1) {
-        diagnostic = diagnostic.with_secondary(rule.place(entry), "and this one");
+        diagnostic = diagnostic.with_secondary(rule.span(entry), "and this one");
     }
 
     diagnostic.notes.push(
@@ -216,7 +216,7 @@ pub(super) fn contradiction(
         .map(|entry| &entry.binding.contract)
         .filter(|_| fields.len() > 1)
     {
-        for Reference { column, target, .. } in from
+        for ForeignKey { column, target, .. } in from
             .references
             .iter()
             .filter(|one| one.contract == name && fields.contains(&one.target))
@@ -259,7 +259,7 @@ fn contradiction_help(
     fields: &[String],
     needed: &[&RuleRef],
 ) -> String {
-    let is_involved = |one: &&Reference| {
+    let is_involved = |one: &&ForeignKey| {
         one.contract != name
             && needed.contains(&&RuleRef::OfField("references", one.column.clone()))
     };
@@ -313,11 +313,11 @@ pub(super) fn too_few(
         "allow more values".to_owned()
     };
 
-    problem(Diagnostic::new(&TOO_FEW_VALUES, place(entry, &item), message).with_help(help))
+    problem(Diagnostic::new(&TOO_FEW_VALUES, span(entry, &item), message).with_help(help))
 }
 
-pub(super) fn target_repeats(entry: &ContractEntry, reference: &Reference) -> GenerationFailure {
-    let Reference {
+pub(super) fn target_repeats(entry: &ContractEntry, reference: &ForeignKey) -> GenerationFailure {
+    let ForeignKey {
         column,
         contract,
         target,
@@ -326,9 +326,9 @@ pub(super) fn target_repeats(entry: &ContractEntry, reference: &Reference) -> Ge
     let message = format!(
         "`{column}` is part of a key, but takes its values from `{contract}.{target}`, where they can repeat"
     );
-    let place = RuleRef::OfField("references", column.clone()).place(entry);
+    let span = RuleRef::OfField("references", column.clone()).span(entry);
     problem(
-        Diagnostic::new(&TOO_FEW_VALUES, place, message)
+        Diagnostic::new(&TOO_FEW_VALUES, span, message)
             .with_help(format!("add `@unique` to `{target}` of `{contract}`")),
     )
 }
@@ -345,7 +345,7 @@ pub(super) fn too_long(
     problem(
         Diagnostic::new(
             &TEXT_TOO_LONG,
-            place(entry, &format!("field/{field}/@{tag}")),
+            span(entry, &format!("field/{field}/@{tag}")),
             message,
         )
         .with_help("allow shorter strings"),
@@ -355,12 +355,12 @@ pub(super) fn too_long(
 /// `circle` has each reference with its contract.
 pub(super) fn circle(
     planner: &SynthPlanner<'_>,
-    circle: &[(&str, &Reference)],
+    circle: &[(&str, &ForeignKey)],
 ) -> GenerationFailure {
-    let mut places = circle.iter().filter_map(|(contract, reference)| {
+    let mut spans = circle.iter().filter_map(|(contract, reference)| {
         Some(
             RuleRef::OfField("references", reference.column.clone())
-                .place(planner.entry(contract).ok()?),
+                .span(planner.entry(contract).ok()?),
         )
     });
     let fields: Vec<String> = circle
@@ -372,13 +372,13 @@ pub(super) fn circle(
     let message = format!("references go in a circle: {}", fields.join(" → "));
     let first = Diagnostic::new(
         &REFERENCE_CIRCLE,
-        places.next().unwrap_or_else(|| Place::file("")),
+        spans.next().unwrap_or_else(|| DiagnosticSpan::file("")),
         message,
     );
     problem(
-        places
-            .fold(first, |all, place| {
-                all.with_secondary(place, "the circle goes on here")
+        spans
+            .fold(first, |all, span| {
+                all.with_secondary(span, "the circle goes on here")
             })
             .with_help("remove one of these references"),
     )

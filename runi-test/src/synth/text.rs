@@ -7,7 +7,7 @@ use super::pattern::{LengthRange, PatternGenerator};
 use super::random::{derive, index, shuffle};
 use arrow::array::StringViewArray;
 use arrow::datatypes::DataType;
-use runi_engine::rules::{Bounds, COUNTRIES};
+use runi_engine::rules::{COUNTRIES, ColumnBounds};
 use runi_model::contract::Field;
 use std::collections::HashSet;
 use std::fmt::Write;
@@ -195,9 +195,9 @@ pub(crate) fn lengths(field: &Field) -> LengthRange {
         .rules
         .length
         .as_ref()
-        .map(|range| Bounds::parse(range, &DataType::Int64))
+        .map(|range| ColumnBounds::parse(range, &DataType::Int64))
     {
-        Some(Ok(Bounds::Whole { lo, hi })) => (size(lo), size(hi)),
+        Some(Ok(ColumnBounds::Whole { lo, hi })) => (size(lo), size(hi)),
         _ => (0, usize::MAX),
     }
 }

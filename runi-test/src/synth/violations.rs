@@ -12,14 +12,14 @@ use super::plan::missing_value;
 use super::problems::RuleRef;
 use super::scale::from_integers;
 use super::text::lengths;
-use super::{GenerationFailure, Generator, Result, SynthError, assemble};
+use super::{GenerationFailure, Result, RowGenerator, SynthError, assemble};
 use crate::rules::key_name;
 use arrow::array::{
     Array, ArrayRef, AsArray, RecordBatch, StringViewArray, new_empty_array, new_null_array,
 };
 use arrow::compute::{cast, concat_batches};
 use runi_io::types::to_arrow;
-use runi_model::contract::{Contract, Duplicates, Field, Key, Rule, ValueRange};
+use runi_model::contract::{Contract, ContractRule, DuplicatePolicy, Field, UniqueKey, ValueRange};
 use runi_model::types::DataType;
 use serde::Serialize;
 use std::sync::{Arc, OnceLock};
@@ -37,7 +37,7 @@ pub struct SyntheticViolation {
 }
 
 #[derive(Debug, Clone)]
-pub struct Violations {
+pub struct ViolatingRows {
     /// These take the place of the last rows of the generator.
     pub rows: RecordBatch,
     /// In the order of the rows. Of two rows with the same key, one may be valid.
@@ -51,17 +51,17 @@ pub struct Violations {
 /// A contract that a violating row keeps, and the columns that differ from the valid ones.
 type ContractVariant = (Contract, Vec<(usize, ColumnGenerator)>);
 
-impl Generator<'_> {
+impl RowGenerator<'_> {
     /// A row for each rule, and two for a key or for a rule with two bounds. The first row of the generator always stays valid.
     ///
     /// # Errors
     /// When the engine fails.
-    pub fn violations(&self) -> std::result::Result<Violations, SynthError> {
+    pub fn violations(&self) -> std::result::Result<ViolatingRows, SynthError> {
         self.find_violations()
             .map_err(|failure| failure.explained(&self.planner))
     }
 
-    fn find_violations(&self) -> Result<Violations> {
+    fn find_violations(&self) -> Result<ViolatingRows> {
         let judge = RowValidator::new(
             self.contract.fields.clone(),
             self.contract.rules.clone(),
@@ -90,8 +90,8 @@ impl Generator<'_> {
             };
 
             let rejected = [
-                (free, Duplicates::KeepLast),
-                (free - 1, Duplicates::KeepFirst),
+                (free, DuplicatePolicy::KeepLast),
+                (free - 1, DuplicatePolicy::KeepFirst),
             ]
             .into_iter();
             expected.extend(rejected.filter(|(_, kept)| key.duplicates != *kept).map(
@@ -129,7 +129,7 @@ impl Generator<'_> {
 
         expected.reverse();
         unbroken.reverse();
-        Ok(Violations {
+        Ok(ViolatingRows {
             rows: concat_batches(&self.schema, rows.iter().rev())?,
             expected,
             unbroken,
@@ -210,7 +210,7 @@ impl Generator<'_> {
     /// The valid row `row`, and the next one with the same key.
     fn duplicate(
         &self,
-        key: &Key,
+        key: &UniqueKey,
         row: u64,
         judge: &RowValidator,
     ) -> Result<Option<[RecordBatch; 2]>> {
@@ -298,7 +298,7 @@ impl Generator<'_> {
                     return Ok(Vec::new());
                 };
                 let mut opposite = without.clone();
-                opposite.rules.push(Rule {
+                opposite.rules.push(ContractRule {
                     sql: format!("({}\n) is false", rule.sql),
                     ..rule.clone()
                 });

@@ -11,14 +11,14 @@ use std::path::Path;
 ///
 /// It lists what counts, instead of what does not. Otherwise, a log of the command in the workspace would start one round after the other.
 #[derive(Debug, Default)]
-pub struct Inputs {
+pub struct WatchedInputs {
     read: LocationSet,
     written: LocationSet,
     /// The directories of plugins.
     plugins: LocationSet,
 }
 
-impl Inputs {
+impl WatchedInputs {
     /// Adds the locations of a checked workspace, and the `data` of its tests. Earlier ones stay, because an error can hide a scenario.
     pub fn extend<'a>(&mut self, workspace: &Workspace, data: impl Iterator<Item = &'a str>) {
         data.for_each(|path| self.read.add(workspace, path));

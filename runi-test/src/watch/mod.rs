@@ -6,6 +6,6 @@ mod inputs;
 mod reruns;
 mod retests;
 
-pub use inputs::Inputs;
-pub use reruns::Reruns;
-pub use retests::{Retests, Tested};
+pub use inputs::WatchedInputs;
+pub use reruns::RerunTracker;
+pub use retests::{RetestOutcome, RetestTracker};

@@ -1,27 +1,27 @@
 //! The scenarios that have to run again.
 
 use super::inputs::LocationSet;
-use crate::fingerprint::Fingerprint;
-use crate::suite::Selection;
+use crate::fingerprint::TestFingerprint;
+use crate::suite::TestSelection;
 use runi_lang::select::SelectError;
 use runi_lang::workspace::index::ItemDigest;
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::{CheckReport, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A scenario is due if its compiled form or a file that it reads has changed. It stays due until it is [done](Self::done).
 #[derive(Debug, Default)]
-pub struct Reruns {
+pub struct RerunTracker {
     features: BTreeMap<String, ItemDigest>,
     /// By slug.
-    scenarios: BTreeMap<String, Option<Fingerprint>>,
+    scenarios: BTreeMap<String, Option<TestFingerprint>>,
     due: BTreeSet<String>,
     /// The edits since the last round without errors.
     edited: BTreeSet<String>,
 }
 
-impl Reruns {
+impl RerunTracker {
     /// Notes changed files, by their paths in the workspace.
     pub fn note(&mut self, paths: &BTreeSet<String>) {
         self.edited.extend(paths.iter().cloned());
@@ -36,8 +36,8 @@ impl Reruns {
         &mut self,
         workspace: &Workspace,
         engine: &dyn SqlEngine,
-        report: &Report,
-        selection: &Selection,
+        report: &CheckReport,
+        selection: &TestSelection,
     ) -> Result<Vec<Pipeline>, SelectError> {
         let digests = workspace.feature_digests();
         let stale = digests
@@ -46,7 +46,7 @@ impl Reruns {
             .map(|(path, _)| *path)
             .collect();
         for pipeline in workspace.runnable_in(engine, report, &stale).pipelines {
-            let fingerprint = Fingerprint::of_scenario(&pipeline);
+            let fingerprint = TestFingerprint::of_scenario(&pipeline);
             if self.scenarios.insert(pipeline.slug.clone(), fingerprint) != Some(fingerprint)
                 || fingerprint.is_none()
             {

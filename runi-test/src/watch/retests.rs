@@ -3,12 +3,12 @@
 //! It does not matter which file has changed, or how. Each round builds the pipelines of the features whose sources or data may have changed,
 //! and runs those of their tests whose fingerprints the last round has not seen.
 
-use crate::fingerprint::Fingerprint;
+use crate::fingerprint::TestFingerprint;
 use crate::runs::TestRuns;
-use crate::suite::{Selection, Suite, Test};
+use crate::suite::{SuiteTest, TestSelection, TestSuite};
 use runi_lang::select::SelectError;
 use runi_lang::workspace::index::ItemDigest;
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::{CheckReport, Workspace};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,26 +19,26 @@ use std::path::PathBuf;
 struct WatchedFeature {
     digest: ItemDigest,
     /// The times of what its tests read, by path.
-    data: BTreeMap<String, Option<Fingerprint>>,
-    tests: Vec<Option<Fingerprint>>,
+    data: BTreeMap<String, Option<TestFingerprint>>,
+    tests: Vec<Option<TestFingerprint>>,
 }
 
 /// What earlier rounds have found out about the tests of a workspace.
 #[derive(Debug, Default)]
-pub struct Retests {
+pub struct RetestTracker {
     root: PathBuf,
-    selection: Selection,
+    selection: TestSelection,
     features: BTreeMap<String, WatchedFeature>,
     /// Whether each test has passed.
-    known: BTreeMap<Fingerprint, bool>,
+    known: BTreeMap<TestFingerprint, bool>,
     /// Tests during which a file has changed, so that they may have read a half-written one. They run once more, but only once, because another
     /// program may write all the time.
-    doubted: BTreeSet<Fingerprint>,
+    doubted: BTreeSet<TestFingerprint>,
 }
 
 /// The outcome of a round.
 #[derive(Debug)]
-pub struct Tested {
+pub struct RetestOutcome {
     /// Those of the touched tests.
     pub results: Vec<TestRuns>,
     /// The number of the other tests.
@@ -47,14 +47,14 @@ pub struct Tested {
     pub still_failing: usize,
 }
 
-impl Tested {
+impl RetestOutcome {
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.still_failing == 0 && self.results.iter().all(|test| test.result.is_ok())
     }
 }
 
-impl Retests {
+impl RetestTracker {
     #[must_use]
     pub fn new(root: PathBuf) -> Self {
         Self {
@@ -79,10 +79,10 @@ impl Retests {
         &mut self,
         workspace: &Workspace,
         engine: &dyn SqlEngine,
-        report: &Report,
-        selection: Result<Selection, SelectError>,
-        run: impl FnOnce(&Suite<'_>, &[Test<'_>]) -> (Vec<TestRuns>, bool),
-    ) -> Result<Result<Tested, Vec<Diagnostic>>, SelectError> {
+        report: &CheckReport,
+        selection: Result<TestSelection, SelectError>,
+        run: impl FnOnce(&TestSuite<'_>, &[SuiteTest<'_>]) -> (Vec<TestRuns>, bool),
+    ) -> Result<Result<RetestOutcome, Vec<Diagnostic>>, SelectError> {
         let digests = workspace.feature_digests();
         if selection
             .as_ref()
@@ -94,7 +94,7 @@ impl Retests {
         let mut times = |path: &str| {
             *seen
                 .entry(path.to_owned())
-                .or_insert_with(|| Fingerprint::of_times(workspace, path))
+                .or_insert_with(|| TestFingerprint::of_times(workspace, path))
         };
         self.forget_changed_features(&digests, &mut times);
         let stale: BTreeSet<&str> = digests
@@ -106,7 +106,7 @@ impl Retests {
         if !runnable.is_ready() {
             return Ok(Err(runnable.errors));
         }
-        let suite = Suite {
+        let suite = TestSuite {
             workspace,
             pipelines: &runnable.pipelines,
             engine,
@@ -118,7 +118,7 @@ impl Retests {
             .features
             .values()
             .flat_map(|feature| feature.tests.iter().flatten());
-        let mut unchanged: BTreeMap<Fingerprint, bool> = kept
+        let mut unchanged: BTreeMap<TestFingerprint, bool> = kept
             .filter_map(|test| Some((*test, *self.known.get(test)?)))
             .collect();
         for (path, digest) in digests {
@@ -165,7 +165,7 @@ impl Retests {
         );
         self.known = unchanged;
         self.remember(new, &results, is_settled);
-        Ok(Ok(Tested {
+        Ok(Ok(RetestOutcome {
             results,
             unchanged: count,
             still_failing,
@@ -176,7 +176,7 @@ impl Retests {
     fn forget_changed_features(
         &mut self,
         digests: &BTreeMap<&str, ItemDigest>,
-        mut times: impl FnMut(&str) -> Option<Fingerprint>,
+        mut times: impl FnMut(&str) -> Option<TestFingerprint>,
     ) {
         self.features.retain(|path, feature| {
             digests.get(path.as_str()) == Some(&feature.digest)
@@ -194,7 +194,7 @@ impl Retests {
     /// Stores new results. If files changed during the round, a result counts only the second time.
     fn remember(
         &mut self,
-        fingerprints: Vec<Option<Fingerprint>>,
+        fingerprints: Vec<Option<TestFingerprint>>,
         results: &[TestRuns],
         is_settled: bool,
     ) {

@@ -11,7 +11,7 @@ use crate::workspace;
 use clap::Args;
 use runi_diff::git::CodeOwners;
 use runi_diff::render::json as diff_json;
-use runi_diff::{CompareOptions, Diff, Pair};
+use runi_diff::{CompareOptions, SidePair, WorkspaceDiff};
 use runi_lang::workspace::{FileTree, MemoryTree};
 use runi_sbom::{Artifact, ArtifactReference};
 use serde_json::json;
@@ -125,11 +125,11 @@ pub(crate) fn compare(
     before: &Artifact,
     after: &Artifact,
     owners: CodeOwners,
-) -> Result<Diff, CommandError> {
+) -> Result<WorkspaceDiff, CommandError> {
     let side = |artifact: &Artifact| -> Result<(String, Arc<dyn FileTree>), CommandError> {
         Ok((name(artifact), Arc::new(MemoryTree::new(artifact.files()?))))
     };
-    let mut pair = Pair::of_trees(side(before)?, side(after)?)?;
+    let mut pair = SidePair::of_trees(side(before)?, side(after)?)?;
     pair.owners = owners;
     Ok(runi_diff::compare(
         &pair,

@@ -8,7 +8,7 @@ use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use crate::workspace::{count_problems, engine, exit_code, print_diagnostics};
 use clap::Args;
-use runi_lang::workspace::Report;
+use runi_lang::workspace::CheckReport;
 use runi_model::diagnostic::render;
 use runi_sbom::{AdvisoryDatabase, ArtifactReference, SecurityAudit, VexExceptions};
 use serde_json::{Value, json};
@@ -90,10 +90,10 @@ pub(super) fn exec(
         .iter()
         .filter_map(|found| settings.apply_lint(found))
         .collect();
-    let report = Report {
+    let report = CheckReport {
         diagnostics,
         sources: findings.sources,
-        ..Report::default()
+        ..CheckReport::default()
     };
 
     // A report without findings only means something together with its database.

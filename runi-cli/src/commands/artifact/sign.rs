@@ -13,7 +13,7 @@ use clap::Args;
 use runi_diff::git::CodeOwners;
 use runi_diff::judge::next_version;
 use runi_diff::render::{UNRELEASED, changelog};
-use runi_lang::workspace::manifest::Purpose;
+use runi_lang::workspace::manifest::SignaturePurpose;
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
 use runi_model::name::slug;
 use runi_sbom::{
@@ -48,7 +48,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
     let (key_name, key) = keys::load(
         args.key.as_deref(),
         "--key ",
-        Purpose::Artifacts,
+        SignaturePurpose::Artifacts,
         &artifact::settings(None, global)?,
     )?;
 

@@ -6,7 +6,7 @@ use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
-use runi_lang::workspace::manifest::Purpose;
+use runi_lang::workspace::manifest::SignaturePurpose;
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
 use runi_sbom::{
     Artifact, ArtifactError, ArtifactLocation, ArtifactReference, TrustPolicy, verify_output,
@@ -106,7 +106,7 @@ fn verify_file(
         .map(|path| global.directory().join(path));
     let root = workspace::root(global).unwrap_or_else(|_| global.directory().to_owned());
     let trust = TrustPolicy {
-        purpose: Purpose::Outputs,
+        purpose: SignaturePurpose::Outputs,
         ..trust(args.policy.as_deref(), global)?
     };
     let found = verify_output(file, bundle.as_deref(), &root, &trust)?;

@@ -9,10 +9,10 @@ use crate::workspace;
 use clap::Args;
 use runi_diff::edit::{with_version, with_workspace_version};
 use runi_diff::judge::next_version;
-use runi_diff::{ItemKind, Request};
+use runi_diff::{DiffRequest, ItemKind};
 use runi_lang::workspace::manifest;
 use runi_lang::workspace::manifest::FILE as MANIFEST;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use std::path::Path;
 
 #[derive(Debug, Args)]
@@ -40,7 +40,9 @@ pub(super) fn exec(
     let request = args
         .against
         .as_ref()
-        .map_or(Request::Branch, |revision| Request::Range(revision.clone()));
+        .map_or(DiffRequest::Branch, |revision| {
+            DiffRequest::Range(revision.clone())
+        });
     let Comparison {
         diff,
         version_before,
@@ -55,7 +57,7 @@ pub(super) fn exec(
 
     // A file that could not be compared may have the greatest change.
     let mut broken = diff.uncompared();
-    broken.extend(diff.errors.iter().map(|error| error.place.path.as_str()));
+    broken.extend(diff.errors.iter().map(|error| error.span.path.as_str()));
     if !broken.is_empty() {
         workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         let files = Vec::from_iter(broken).join("`, `");
@@ -131,8 +133,8 @@ pub(super) fn exec(
 /// Raises the workspace's version in Runi.toml. Returns whether it was too low.
 fn raise_workspace(
     root: &Path,
-    before: Version,
-    required: Version,
+    before: SemanticVersion,
+    required: SemanticVersion,
     dry_run: bool,
     shell: &Shell,
 ) -> Result<bool, CommandError> {

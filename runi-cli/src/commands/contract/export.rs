@@ -8,7 +8,7 @@ use crate::files;
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
-use runi_interop::export::{Format, Options, export};
+use runi_interop::export::{ExportFormat, ExportOptions, export};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ pub(crate) struct ContractExportArgs {
     pub names: Vec<String>,
     /// Format to export to
     #[arg(long, value_name = "FORMAT", value_parser = export_format)]
-    pub to: Format,
+    pub to: ExportFormat,
     /// SQL dialect: postgres, snowflake, bigquery, …
     #[arg(long, value_name = "NAME")]
     pub dialect: Option<String>,
@@ -59,11 +59,11 @@ pub(super) fn exec(
         .iter()
         .filter(|diagnostic| diagnostic.is_error());
     if let Some(error) =
-        errors.find(|error| entries.iter().any(|entry| *entry.path == *error.place.path))
+        errors.find(|error| entries.iter().any(|entry| *entry.path == *error.span.path))
     {
         return Err(CommandError::problems(format!(
             "`{}` has errors, so nothing was exported",
-            error.place.path
+            error.span.path
         ))
         .hint("`runi check` shows them"));
     }
@@ -75,7 +75,7 @@ pub(super) fn exec(
     let exported = export(
         args.to,
         &contracts,
-        &Options {
+        &ExportOptions {
             dialect: args.dialect.clone(),
         },
     )?;
@@ -121,6 +121,6 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-fn export_format(text: &str) -> Result<Format, ArgValueError> {
-    parse_format(text, Format::ALL, Format::name)
+fn export_format(text: &str) -> Result<ExportFormat, ArgValueError> {
+    parse_format(text, ExportFormat::ALL, ExportFormat::name)
 }

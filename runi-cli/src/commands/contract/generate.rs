@@ -18,11 +18,11 @@ use crate::topics;
 use crate::workspace;
 use clap::Args;
 use runi_interop::generate::{
-    Earlier, GenerateError, Generated, drop_unknown_references, generate,
+    GenerateError, GeneratedContract, PreviousGeneration, drop_unknown_references, generate,
 };
-use runi_interop::import::{Format, Input, Options, import};
+use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
 use runi_interop::snake_case;
-use runi_interop::{ImportError, Imported, Loss, annotate};
+use runi_interop::{ConversionLoss, ImportError, ImportedContracts, annotate};
 use runi_lang::workspace::{OpenError, Workspace};
 use similar::TextDiff;
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ pub(crate) struct ContractGenArgs {
     pub connection: Option<String>,
     /// Format of the sources (default: detected from the file name or content)
     #[arg(long, value_name = "FORMAT", value_parser = import_format)]
-    pub from: Option<Format>,
+    pub from: Option<ImportFormat>,
     /// Type to generate a contract for (repeatable; default: all that are not part of others)
     #[arg(long = "type", value_name = "NAME")]
     pub types: Vec<String>,
@@ -84,7 +84,7 @@ pub(crate) struct ContractGenArgs {
 }
 
 /// The name of a source, and its contracts.
-type Source = (String, Imported);
+type Source = (String, ImportedContracts);
 
 pub(super) fn exec(
     args: &ContractGenArgs,
@@ -204,7 +204,7 @@ fn open_workspace(
 fn import_tables(
     connection: &str,
     args: &ContractGenArgs,
-    options: Options,
+    options: ImportOptions,
     global: &Global,
 ) -> Result<Source, CommandError> {
     let workspace = workspace::open(global)?;
@@ -239,7 +239,7 @@ fn import_tables(
 fn import_topics(
     connection: &str,
     args: &ContractGenArgs,
-    options: &Options,
+    options: &ImportOptions,
     global: &Global,
     shell: &Shell,
 ) -> Result<Vec<Source>, CommandError> {
@@ -273,7 +273,7 @@ fn import_topics(
 /// Imports every source. If some cannot be read, prints the reasons and returns `None`.
 fn import_all(
     args: &ContractGenArgs,
-    options: &Options,
+    options: &ImportOptions,
     global: &Global,
     shell: &Shell,
 ) -> Result<Option<Vec<Source>>, CommandError> {
@@ -312,11 +312,11 @@ fn import_all(
 fn import_source(
     source: &Path,
     name: &str,
-    options: &Options,
+    options: &ImportOptions,
     args: &ContractGenArgs,
     global: &Global,
     shell: &Shell,
-) -> Result<Option<Imported>, CommandError> {
+) -> Result<Option<ImportedContracts>, CommandError> {
     let is_stdin = source == Path::new("-");
     let path = global.directory().join(source);
     if let Some(system) = database_tables::system_of(&path) {
@@ -329,12 +329,12 @@ fn import_source(
         if is_stdin {
             None
         } else {
-            Format::from_path(name)
+            ImportFormat::from_path(name)
         }
     });
     let bytes = if is_stdin {
         read_stdin(args)?
-    } else if !format.is_some_and(Format::is_sample) {
+    } else if !format.is_some_and(ImportFormat::is_sample) {
         std::fs::read(&path).map_err(CommandError::io("read", name))?
     } else if path.is_file() {
         // The importer reads samples in batches.
@@ -344,8 +344,11 @@ fn import_source(
     };
 
     let head = bytes.get(..bytes.len().min(64 << 10)).unwrap_or_default();
-    let Some(format) = format.or_else(|| Format::guess(name, head)) else {
-        let names: Vec<&str> = Format::ALL.iter().map(|format| format.name()).collect();
+    let Some(format) = format.or_else(|| ImportFormat::guess(name, head)) else {
+        let names: Vec<&str> = ImportFormat::ALL
+            .iter()
+            .map(|format| format.name())
+            .collect();
         return Err(
             CommandError::usage(format!("the format of `{name}` cannot be detected"))
                 .hint(format!("set it with `--from`: {}", names.join(", "))),
@@ -357,7 +360,7 @@ fn import_source(
         check_format_flags(args, format)?;
     }
 
-    let input = Input {
+    let input = ImportInput {
         name,
         bytes: if format.is_sample() { &[] } else { &bytes },
         path: (!is_stdin).then_some(path.as_path()),
@@ -377,21 +380,25 @@ fn import_source(
         }
         // With several sources, a file without types for contracts is fine, such as one that has only enums.
         Err(ImportError::Nothing { message, .. }) if args.sources.len() > 1 => {
-            let loss = Loss {
+            let loss = ConversionLoss {
                 at: "the file".to_owned(),
                 message: format!("{message}; the file is skipped"),
                 line: None,
             };
-            Ok(Some(Imported {
+            Ok(Some(ImportedContracts {
                 losses: vec![loss],
-                ..Imported::default()
+                ..ImportedContracts::default()
             }))
         }
         Err(error) => Err(error.into()),
     }
 }
 
-fn import_options(args: &ContractGenArgs, known: &[String], sensitive: Vec<String>) -> Options {
+fn import_options(
+    args: &ContractGenArgs,
+    known: &[String],
+    sensitive: Vec<String>,
+) -> ImportOptions {
     let ContractGenArgs {
         types,
         name,
@@ -401,7 +408,7 @@ fn import_options(args: &ContractGenArgs, known: &[String], sensitive: Vec<Strin
         ..
     } = args;
     let (types, name, dialect) = (types.clone(), name.clone(), dialect.clone());
-    Options {
+    ImportOptions {
         types,
         known: known.to_vec(),
         name,
@@ -522,7 +529,7 @@ fn plan(
                 None => None,
             };
 
-            let merge = |earlier: &[Earlier]| {
+            let merge = |earlier: &[PreviousGeneration]| {
                 let generated = generate(contract, before.as_deref(), earlier);
                 generated.map_err(|error| generate_error(error, &shown_path))
             };
@@ -539,7 +546,7 @@ fn plan(
                 ))?;
             }
 
-            let Generated {
+            let GeneratedContract {
                 contract,
                 text,
                 kept,
@@ -597,16 +604,16 @@ fn generate_error(error: GenerateError, path: &str) -> CommandError {
     error.hint(hint)
 }
 
-fn import_format(text: &str) -> Result<Format, ArgValueError> {
-    parse_format(text, Format::ALL, Format::name)
+fn import_format(text: &str) -> Result<ImportFormat, ArgValueError> {
+    parse_format(text, ImportFormat::ALL, ImportFormat::name)
 }
 
 /// Rejects flags that the importer for `format` would ignore.
-fn check_format_flags(args: &ContractGenArgs, format: Format) -> Result<(), CommandError> {
-    if args.dialect.is_some() && format != Format::Sql {
+fn check_format_flags(args: &ContractGenArgs, format: ImportFormat) -> Result<(), CommandError> {
+    if args.dialect.is_some() && format != ImportFormat::Sql {
         return Err(CommandError::ignored_flag("--dialect", "SQL"));
     }
-    if args.sheet.is_some() && format != Format::Spreadsheet {
+    if args.sheet.is_some() && format != ImportFormat::Spreadsheet {
         return Err(CommandError::ignored_flag("--sheet", "spreadsheets"));
     }
     if args.rows.is_some() && !format.is_sample() {

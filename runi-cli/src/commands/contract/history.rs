@@ -6,8 +6,8 @@ use crate::render::text::table;
 use crate::shell::Shell;
 use crate::workspace;
 use clap::Args;
-use runi_diff::Status;
-use runi_diff::git::Repository;
+use runi_diff::ItemStatus;
+use runi_diff::git::GitRepository;
 use runi_diff::history::ContractVersion;
 use runi_model::scalar::Date;
 
@@ -67,7 +67,7 @@ pub(super) fn versions(
     from: Option<&str>,
     global: &Global,
 ) -> Result<Vec<ContractVersion>, CommandError> {
-    let repository = Repository::discover(&workspace::root(global)?)?;
+    let repository = GitRepository::discover(&workspace::root(global)?)?;
     let commit = match from {
         Some(revision) => repository.resolve(revision)?,
         None => repository.head_commit()?,
@@ -103,10 +103,10 @@ fn row(version: &ContractVersion) -> Vec<String> {
 fn change(version: &ContractVersion) -> String {
     match version.status {
         _ if version.problem.is_some() => "unreadable".to_owned(),
-        Status::Added => "added".to_owned(),
-        Status::Removed => "removed".to_owned(),
-        Status::Moved if version.changes.is_empty() => "moved".to_owned(),
-        Status::Moved | Status::Changed => version.bump.to_string(),
+        ItemStatus::Added => "added".to_owned(),
+        ItemStatus::Removed => "removed".to_owned(),
+        ItemStatus::Moved if version.changes.is_empty() => "moved".to_owned(),
+        ItemStatus::Moved | ItemStatus::Changed => version.bump.to_string(),
     }
 }
 

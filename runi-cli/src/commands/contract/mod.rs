@@ -15,7 +15,7 @@ use crate::shell::Shell;
 use crate::workspace::require_readable;
 use clap::Subcommand;
 use runi_lang::check::ContractEntry;
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::{CheckReport, Workspace};
 use runi_model::diagnostics::nearest;
 
 #[derive(Debug, Subcommand)]
@@ -54,7 +54,7 @@ impl ContractCommand {
 /// The contract with this name, or all contracts.
 pub(super) fn select(
     workspace: &Workspace,
-    report: &Report,
+    report: &CheckReport,
     name: Option<&str>,
 ) -> Result<Vec<ContractEntry>, CommandError> {
     let found = |name: &str| {

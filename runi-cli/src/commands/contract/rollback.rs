@@ -10,11 +10,11 @@ use clap::Args;
 use runi_diff::ParsedContract;
 use runi_diff::contract;
 use runi_diff::edit::{with_contract, with_version};
-use runi_diff::git::{Commit, Repository};
+use runi_diff::git::{GitCommit, GitRepository};
 use runi_diff::history::{ContractVersion, released};
 use runi_diff::judge::{next_version, required_bump};
-use runi_model::compatibility::Bump;
-use runi_model::scalar::Version;
+use runi_model::compatibility::VersionBump;
+use runi_model::scalar::SemanticVersion;
 use std::path::Path;
 
 #[derive(Debug, Args)]
@@ -69,7 +69,7 @@ pub(super) fn exec(
     };
 
     // For users of the current version, the rollback is another change, so it needs a new version.
-    let mut bump = Bump::None;
+    let mut bump = VersionBump::None;
     if let Some(entry) = &current {
         let changes = contract::compare(&entry.binding.contract, &old.contract, &workspace::engine);
         bump = changes
@@ -94,7 +94,7 @@ pub(super) fn exec(
     if args.dry_run {
         return Ok(Exit::Differences);
     }
-    let change = if bump == Bump::None {
+    let change = if bump == VersionBump::None {
         String::new()
     } else {
         format!("this is a {bump} change; ")
@@ -113,7 +113,7 @@ fn find_version(
     versions: &[ContractVersion],
     args: &ContractRollbackArgs,
     root: &Path,
-) -> Result<(Commit, ParsedContract), CommandError> {
+) -> Result<(GitCommit, ParsedContract), CommandError> {
     let readable: Vec<(&ContractVersion, &ParsedContract)> = versions
         .iter()
         .filter_map(|version| Some((version, version.parsed.as_ref()?)))
@@ -125,7 +125,7 @@ fn find_version(
         return Ok((version.commit.clone(), (*parsed).clone()));
     }
 
-    let number = args.to.parse::<Version>().ok();
+    let number = args.to.parse::<SemanticVersion>().ok();
     // The newest version comes first.
     let first = readable
         .iter()
@@ -146,7 +146,7 @@ fn find_version(
         );
     };
 
-    let repository = Repository::discover(root)?;
+    let repository = GitRepository::discover(root)?;
     let released = released(
         &repository,
         &args.name,

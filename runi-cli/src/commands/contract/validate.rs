@@ -12,7 +12,7 @@ use runi_engine::EngineError;
 use runi_io::StorageError;
 use runi_lang::check::validation;
 use runi_lang::workspace::Workspace;
-use runi_model::ir::{Format, Location, NodeKind};
+use runi_model::ir::{DataLocation, NodeKind, StorageFormat};
 use runi_model::record::RunStatus;
 use serde_json::json;
 use std::ffi::OsStr;
@@ -62,11 +62,11 @@ pub(super) fn exec(
         None => workspace.contracts(),
     };
     report.diagnostics.retain(|diagnostic| {
-        diagnostic.place.path.ends_with(".contract")
+        diagnostic.span.path.ends_with(".contract")
             && (args.name.is_none()
                 || entries
                     .iter()
-                    .any(|entry| *entry.path == *diagnostic.place.path))
+                    .any(|entry| *entry.path == *diagnostic.span.path))
     });
 
     // With `--data`, the JSON output is one document with diagnostics and the run.
@@ -114,7 +114,7 @@ pub(super) fn exec(
             Some(source) => {
                 let path = std::path::absolute(global.directory().join(data))
                     .map_err(CommandError::io("use", data))?;
-                Location {
+                DataLocation {
                     path: path.to_string_lossy().replace('\\', "/"),
                     ..source
                 }
@@ -124,7 +124,7 @@ pub(super) fn exec(
     };
 
     if !args.null.is_empty() {
-        let Format::Csv(csv) = &mut location.format else {
+        let StorageFormat::Csv(csv) = &mut location.format else {
             return Err(CommandError::ignored_flag("--null", "CSV files"));
         };
         csv.nulls.clone_from(&args.null);
@@ -158,7 +158,7 @@ pub(super) fn exec(
 }
 
 /// How a scenario reads such a file with this contract, if its name does not tell that: with a sheet or an encoding, for example.
-fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<Location> {
+fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<DataLocation> {
     let pipelines = workspace.pipelines(&*workspace::engine(), &[]).ok()?;
     let sources = pipelines
         .iter()
@@ -176,7 +176,7 @@ fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<Lo
         });
 
     let extension = |path: &str| Path::new(path).extension().map(OsStr::to_owned);
-    let fits = |source: &&Location| {
+    let fits = |source: &&DataLocation| {
         source.format.record_format().has_file(data) || extension(&source.path) == extension(data)
     };
     // The source of this very file comes first.
@@ -187,7 +187,11 @@ fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<Lo
         .cloned()
 }
 
-fn table(workspace: &Workspace, connection: &str, name: &str) -> Result<Location, CommandError> {
+fn table(
+    workspace: &Workspace,
+    connection: &str,
+    name: &str,
+) -> Result<DataLocation, CommandError> {
     let missing = || {
         EngineError::Storage(StorageError::NoConnection {
             connection: connection.to_owned(),
@@ -198,7 +202,7 @@ fn table(workspace: &Workspace, connection: &str, name: &str) -> Result<Location
         .connections
         .get(connection)
         .ok_or_else(missing)?;
-    let location = Location::in_database(&found.url, connection, name);
+    let location = DataLocation::in_database(&found.url, connection, name);
     location.ok_or_else(|| {
         CommandError::usage(format!("`{name}` is not a valid table name"))
             .hint("write `name` or `schema.name`; a part with a dot needs double quotes, as in SQL")

@@ -5,11 +5,11 @@ use crate::cli::Global;
 use crate::error::CommandError;
 use crate::render::text::plural;
 use crate::shell::Shell;
-use runi_interop::import::{Format, Input, Options, import};
+use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
 use runi_interop::{annotate, contract_name, snake_case};
 use runi_lang::syntax::write;
 use runi_model::contract::FieldRules;
-use runi_model::ir::{Location, scheme};
+use runi_model::ir::{DataLocation, scheme};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ struct Dataset {
     name: String,
     /// The path or glob for the source. It is absolute, unless the files are in the workspace.
     path: String,
-    location: Location,
+    location: DataLocation,
     sample: PathBuf,
 }
 
@@ -112,7 +112,7 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
         .filter(|path| {
             !is_lock(path)
                 && path.is_file()
-                && Location::from_path(path.to_string_lossy()).is_some()
+                && DataLocation::from_path(path.to_string_lossy()).is_some()
         })
         .collect();
     files.sort();
@@ -130,7 +130,7 @@ impl Dataset {
             .to_string_lossy()
             .replace('\\', "/");
 
-        let location = Location::from_path(path.as_str()).ok_or_else(|| {
+        let location = DataLocation::from_path(path.as_str()).ok_or_else(|| {
             CommandError::usage(format!(
                 "the format of `{}` cannot be detected",
                 file.display()
@@ -199,19 +199,19 @@ impl Dataset {
         rows: Option<u64>,
         shell: &Shell,
     ) -> Result<(String, Vec<String>), CommandError> {
-        let options = Options {
+        let options = ImportOptions {
             name: Some(self.name.clone()),
             rows,
-            ..Options::default()
+            ..ImportOptions::default()
         };
         let name = self.sample.to_string_lossy();
-        let input = Input {
+        let input = ImportInput {
             name: &name,
             bytes: &[],
             path: Some(&self.sample),
             options: &options,
         };
-        let format = Format::guess(&name, &[]).ok_or_else(|| {
+        let format = ImportFormat::guess(&name, &[]).ok_or_else(|| {
             CommandError::usage(format!("the format of `{name}` cannot be detected"))
         })?;
 

@@ -5,23 +5,25 @@ use crate::database_tables::{self, Contracts};
 use crate::error::CommandError;
 use crate::render::text::plural;
 use crate::shell::Shell;
-use runi_connectors::Login;
-use runi_connectors::postgres::Postgres;
-use runi_connectors::sql::Databases;
-use runi_interop::import::Options;
+use runi_connectors::DatabaseLogin;
+use runi_connectors::postgres::PostgresConnector;
+use runi_connectors::sql::SqlConnector;
+use runi_interop::import::ImportOptions;
 use runi_interop::snake_case;
 use runi_io::secret::SecretOrigins;
 use runi_lang::syntax::write;
-use runi_model::ir::{POSTGRES, System, has_password, scheme};
+use runi_model::ir::{DatabaseSystem, POSTGRES, has_password, scheme};
 use std::collections::BTreeMap;
 use std::path::Path;
 
 pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Inferred, CommandError> {
-    let system = scheme(url).and_then(System::parse).unwrap_or(System::MySql);
+    let system = scheme(url)
+        .and_then(DatabaseSystem::parse)
+        .unwrap_or(DatabaseSystem::MySql);
     if has_password(url) {
         let variable = match system {
             _ if url.starts_with(POSTGRES) => "PGPASSWORD",
-            System::Snowflake => "SNOWFLAKE_PASSWORD",
+            DatabaseSystem::Snowflake => "SNOWFLAKE_PASSWORD",
             _ => "MYSQL_PWD",
         };
         return Err(CommandError::usage(
@@ -38,19 +40,20 @@ pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Infer
         .unwrap_or_default();
     let logins = BTreeMap::from([(
         name.clone(),
-        Login {
+        DatabaseLogin {
             url: url.to_owned(),
             password: None,
         },
     )]);
 
     let settings = format!("[env.dev.connections.{name}]\nurl = {url:?}\n");
-    let others = Databases::new(logins.clone(), SecretOrigins::new(), target.to_owned());
+    let others = SqlConnector::new(logins.clone(), SecretOrigins::new(), target.to_owned());
     let (ty, contracts) =
-        match database_tables::of_server(&others, &name, url, &[], &Options::default()) {
+        match database_tables::of_server(&others, &name, url, &[], &ImportOptions::default()) {
             Some(contracts) => (system.name(), contracts?),
             None => {
-                let database = Postgres::new(logins, SecretOrigins::new(), target.to_owned());
+                let database =
+                    PostgresConnector::new(logins, SecretOrigins::new(), target.to_owned());
                 let tables = database.tables(&name, &[])?;
                 if tables.is_empty() {
                     return Err(CommandError::usage(format!(
@@ -59,7 +62,12 @@ pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Infer
                 }
                 (
                     POSTGRES,
-                    database_tables::of_postgres(&database, &name, &tables, Options::default())?,
+                    database_tables::of_postgres(
+                        &database,
+                        &name,
+                        &tables,
+                        ImportOptions::default(),
+                    )?,
                 )
             }
         };
@@ -78,12 +86,16 @@ pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Infer
 /// For the file of an SQLite or DuckDB database.
 pub(super) fn of_file(
     target: &Path,
-    system: System,
+    system: DatabaseSystem,
     file: &Path,
     shell: &Shell,
 ) -> Result<Inferred, CommandError> {
-    let contracts =
-        database_tables::of_file(system, file, &file.to_string_lossy(), &Options::default())?;
+    let contracts = database_tables::of_file(
+        system,
+        file,
+        &file.to_string_lossy(),
+        &ImportOptions::default(),
+    )?;
     let file = file.canonicalize().map_err(CommandError::io("use", file))?;
     let inside = target
         .canonicalize()

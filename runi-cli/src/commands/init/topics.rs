@@ -4,12 +4,12 @@ use super::{Inferred, workspace_name};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use runi_connectors::kafka::{Kafka, KafkaLogin};
-use runi_interop::import::Options;
+use runi_connectors::kafka::{KafkaConnector, KafkaLogin};
+use runi_interop::import::ImportOptions;
 use runi_interop::snake_case;
 use runi_io::secret::SecretOrigins;
 use runi_lang::syntax::write;
-use runi_model::ir::{Brokers, scheme};
+use runi_model::ir::{KafkaUrl, scheme};
 use runi_model::types::{DataType, TimeUnit};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ pub(super) fn infer(
     for topic in kafka.topics(CONNECTION)? {
         let skip = |why: &str| shell.status(Tone::Warn, "Skipped", &format!("`{topic}`: {why}"));
         let (imported, format) =
-            match crate::topics::contract(&kafka, CONNECTION, &topic, &Options::default()) {
+            match crate::topics::contract(&kafka, CONNECTION, &topic, &ImportOptions::default()) {
                 Ok(Some(found)) => found,
                 Err(error) if error.exit != Exit::Problems => return Err(error),
                 other => {
@@ -104,7 +104,7 @@ fn for_delta(ty: &mut DataType) {
 }
 
 /// A client for the brokers, and a `Runi.toml` that declares the same connection.
-fn connect(target: &Path, from: &[PathBuf]) -> Result<(Kafka, String), CommandError> {
+fn connect(target: &Path, from: &[PathBuf]) -> Result<(KafkaConnector, String), CommandError> {
     let urls: Vec<String> = from
         .iter()
         .map(|url| url.to_string_lossy().into_owned())
@@ -137,12 +137,12 @@ fn connect(target: &Path, from: &[PathBuf]) -> Result<(Kafka, String), CommandEr
     );
 
     let login = KafkaLogin {
-        brokers: Brokers::parse(url).ok_or_else(usage)?,
+        brokers: KafkaUrl::parse(url).ok_or_else(usage)?,
         password: None,
         registry,
         registry_password: None,
     };
-    let kafka = Kafka::new(
+    let kafka = KafkaConnector::new(
         BTreeMap::from([(CONNECTION.to_owned(), login)]),
         SecretOrigins::new(),
         target.to_owned(),

@@ -8,7 +8,7 @@ use crate::workspace;
 use clap::Args;
 use runi_engine::EngineError;
 use runi_engine::decrypt::Decryption;
-use runi_engine::mask::{EncryptionKey, Unreadable, encryption_key};
+use runi_engine::mask::{DecryptError, EncryptionKey, encryption_key};
 use runi_io::source::SourceSpec;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::Mask;
@@ -77,7 +77,7 @@ pub(crate) fn exec(
         let needs_key = matches!(
             &error,
             EngineError::Unreadable {
-                why: Unreadable::UnknownKey(_),
+                why: DecryptError::UnknownKey(_),
                 ..
             }
         );

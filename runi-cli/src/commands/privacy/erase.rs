@@ -9,11 +9,13 @@ use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
 use runi_api::v1::{Erasure, StartJobRequest};
-use runi_engine::erase::{EraseError, PlaceKind, PlaceReport, Report, Request, erase};
+use runi_engine::erase::{
+    EraseError, ErasureReport, ErasureRequest, ErasureTargetKind, ErasureTargetReport, erase,
+};
 use runi_engine::run::RunOptions;
 use runi_io::StorageError;
 use runi_io::commit::sweep;
-use runi_io::connector::Found;
+use runi_io::connector::ErasureMatches;
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::ir::Pipeline;
@@ -116,7 +118,7 @@ pub(crate) fn work(
             .partition(|pipeline| pipeline.herd_in(name) == job.herd);
     }
 
-    let request = Request {
+    let request = ErasureRequest {
         contract: erasure.contract.clone(),
         field: erasure.field.clone(),
         value: erasure.value.clone(),
@@ -136,9 +138,12 @@ pub(crate) fn work(
         shell.print(&to_text(&report))
     }
 
-    let removed = plural(report.places.iter().map(|place| place.removed).sum(), "row");
+    let removed = plural(
+        report.targets.iter().map(|place| place.removed).sum(),
+        "row",
+    );
     let open = report
-        .places
+        .targets
         .iter()
         .filter(|place| !place.problems.is_empty())
         .count()
@@ -164,18 +169,18 @@ pub(crate) fn work(
             &format!("{removed}; {log} has the record {}", report.id),
         );
     } else if report
-        .places
+        .targets
         .iter()
-        .any(|place| place.kind != PlaceKind::Source && place.found.own() > 0)
+        .any(|place| place.kind != ErasureTargetKind::Source && place.found.own() > 0)
     {
         shell.help("add `--yes` to delete these rows permanently");
     }
 
     if report.not_reached.is_empty()
         && report
-            .places
+            .targets
             .iter()
-            .all(|place| place.found == Found::default())
+            .all(|place| place.found == ErasureMatches::default())
     {
         shell.warn(
             "no location has this value; unless the person was erased before, check how it is spelled",
@@ -313,12 +318,12 @@ fn explain(error: EraseError) -> CommandError {
     }
 }
 
-fn to_text(report: &Report) -> String {
-    let row = |place: &PlaceReport| {
+fn to_text(report: &ErasureReport) -> String {
+    let row = |place: &ErasureTargetReport| {
         let kind = match place.kind {
-            PlaceKind::Output => "output",
-            PlaceKind::Quarantine => "quarantine",
-            PlaceKind::Source => "source",
+            ErasureTargetKind::Output => "output",
+            ErasureTargetKind::Quarantine => "quarantine",
+            ErasureTargetKind::Source => "source",
         };
         let counts = [
             place.found.rows,
@@ -333,7 +338,7 @@ fn to_text(report: &Report) -> String {
             .collect()
     };
 
-    let rows: Vec<Vec<String>> = report.places.iter().map(row).collect();
+    let rows: Vec<Vec<String>> = report.targets.iter().map(row).collect();
     let mut text = table(
         &[
             "place",
@@ -356,9 +361,9 @@ fn to_text(report: &Report) -> String {
         );
     }
 
-    let of_places = |lines: fn(&PlaceReport) -> &Vec<String>| -> Vec<String> {
+    let of_places = |lines: fn(&ErasureTargetReport) -> &Vec<String>| -> Vec<String> {
         report
-            .places
+            .targets
             .iter()
             .flat_map(|place| {
                 lines(place)
@@ -391,7 +396,12 @@ fn to_text(report: &Report) -> String {
 }
 
 /// Adds the environments, herds and locations that were out of scope to the report.
-fn add_unsearched(report: &mut Report, workspace: &Workspace, request: &Request, site: &Site<'_>) {
+fn add_unsearched(
+    report: &mut ErasureReport,
+    workspace: &Workspace,
+    request: &ErasureRequest,
+    site: &Site<'_>,
+) {
     let others: Vec<String> = workspace
         .manifest()
         .environments

@@ -12,7 +12,7 @@ use clap::Args;
 use origin::Origin;
 use runi_engine::EngineError;
 use runi_model::interval::Interval;
-use runi_repl::{Note, Output, Session, is_complete, render};
+use runi_repl::{ReplOutput, ReplSession, ReplyNote, is_complete, render};
 use signal_hook::consts::SIGINT;
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
@@ -125,23 +125,23 @@ impl<'a> Runner<'a> {
     }
 
     /// Returns whether the session goes on.
-    fn line(&self, session: &mut Session, line: &str) -> Result<bool, CommandError> {
+    fn line(&self, session: &mut ReplSession, line: &str) -> Result<bool, CommandError> {
         let reply = session.run(line, self.origin, &self.stop);
         let reply = reply.map_err(|error| explained(error, line, self.origin.width()))?;
 
         let (shell, width) = (self.shell, self.origin.width());
         match (&reply.output, self.origin.args.format) {
-            (Output::Quit, _) => return Ok(false),
-            (Output::Nothing, _) => {}
-            (Output::Rows(rows) | Output::Record(rows), DataFormat::Json) => {
+            (ReplOutput::Quit, _) => return Ok(false),
+            (ReplOutput::Nothing, _) => {}
+            (ReplOutput::Rows(rows) | ReplOutput::Record(rows), DataFormat::Json) => {
                 shell.print(&rows.table.to_json())
             }
-            (Output::Text(text), DataFormat::Json) => shell.print_json(text)?,
-            (Output::Text(text), DataFormat::Human) => shell.print(text),
-            (Output::Record(rows), DataFormat::Human) => {
+            (ReplOutput::Text(text), DataFormat::Json) => shell.print_json(text)?,
+            (ReplOutput::Text(text), DataFormat::Human) => shell.print(text),
+            (ReplOutput::Record(rows), DataFormat::Human) => {
                 shell.print(&render::record(rows, width).join("\n"))
             }
-            (Output::Rows(rows), DataFormat::Human) => {
+            (ReplOutput::Rows(rows), DataFormat::Human) => {
                 let (lines, left_out) = render::table(rows, width);
                 let style = |(at, line): (usize, &String)| match at {
                     0 => format!("\x1b[1m{line}\x1b[0m\n"),
@@ -160,9 +160,9 @@ impl<'a> Runner<'a> {
 
         for note in &reply.notes {
             match note {
-                Note::Info(text) => shell.note(text),
-                Note::Warning(text) => shell.warn(text),
-                Note::Help(text) => shell.help(text),
+                ReplyNote::Info(text) => shell.note(text),
+                ReplyNote::Warning(text) => shell.warn(text),
+                ReplyNote::Help(text) => shell.help(text),
             }
         }
         Ok(true)
@@ -170,7 +170,7 @@ impl<'a> Runner<'a> {
 }
 
 /// An error with its line, in which the wrong part is marked.
-fn explained(error: runi_repl::Error, line: &str, width: Option<usize>) -> CommandError {
+fn explained(error: runi_repl::ReplError, line: &str, width: Option<usize>) -> CommandError {
     let mut message = error.message;
     let line = render::harmless(&line.trim().replace('\n', " "));
 
@@ -210,6 +210,6 @@ fn explained(error: runi_repl::Error, line: &str, width: Option<usize>) -> Comma
     CommandError {
         code: error.code,
         hints: error.help.into_iter().collect(),
-        ..CommandError::new(error.blame.into(), message)
+        ..CommandError::new(error.category.into(), message)
     }
 }

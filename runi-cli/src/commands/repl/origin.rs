@@ -8,10 +8,10 @@ use crate::shell::Shell;
 use crate::{comparison, workspace};
 use runi_engine::run::RunOptions;
 use runi_engine::runner::IntervalRange;
-use runi_io::Blame;
+use runi_io::ErrorCategory;
 use runi_lang::workspace::{FileTree, MemoryTree, WorkingCopy, Workspace};
 use runi_model::ir::scheme;
-use runi_repl::{Catalog, Error, Host, Session};
+use runi_repl::{ExportHost, ReplCatalog, ReplError, ReplSession};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -73,20 +73,20 @@ impl Origin {
         &self,
         is_interactive: bool,
         shell: &Shell,
-    ) -> Result<Session, CommandError> {
+    ) -> Result<ReplSession, CommandError> {
         let catalog = if self.args.data.is_empty() {
             self.of_workspace(shell)?
         } else {
             self.of_data(shell)?
         };
-        Ok(Session::new(
+        Ok(ReplSession::new(
             catalog,
             self.args.limit as usize,
             is_interactive,
         ))
     }
 
-    fn of_workspace(&self, shell: &Shell) -> Result<Catalog, CommandError> {
+    fn of_workspace(&self, shell: &Shell) -> Result<ReplCatalog, CommandError> {
         let is_json = self.args.format == DataFormat::Json;
         let (workspace, mut pipelines) =
             workspace::select_pipelines(&self.global, &self.args.select, is_json, shell)?;
@@ -119,14 +119,14 @@ impl Origin {
             ));
         }
 
-        Ok(Catalog::of_workspace(
+        Ok(ReplCatalog::of_workspace(
             pipelines,
             workspace.environment().plugins.clone(),
             self.options(&workspace, &workspace::root(&self.global)?),
         ))
     }
 
-    fn of_data(&self, shell: &Shell) -> Result<Catalog, CommandError> {
+    fn of_data(&self, shell: &Shell) -> Result<ReplCatalog, CommandError> {
         let files = init::infer(
             &self.scratch,
             &self.args.data,
@@ -142,7 +142,7 @@ impl Origin {
             ..self.global.clone()
         };
         let (workspace, pipelines) = workspace::select_pipelines(&global, &[], false, shell)?;
-        Ok(Catalog::of_data(
+        Ok(ReplCatalog::of_data(
             pipelines,
             &self.hidden()?,
             self.options(&workspace, &self.scratch),
@@ -177,9 +177,9 @@ impl Origin {
             let loses_names = |path: &str| path.ends_with(".contract") || !labeled.is_empty();
             if let Some(error) = workspace
                 .found()
-                .find(|found| found.is_error() && loses_names(&found.place.path))
+                .find(|found| found.is_error() && loses_names(&found.span.path))
             {
-                let file = root.join(&error.place.path);
+                let file = root.join(&error.span.path);
                 return Err(CommandError::problems(format!(
                     "cannot tell which columns to hide, because `{}` has errors",
                     file.display()
@@ -209,29 +209,29 @@ impl Origin {
     }
 }
 
-fn of_command(error: CommandError) -> Error {
-    let blame = if error.exit == Exit::Environment {
-        Blame::Environment
+fn of_command(error: CommandError) -> ReplError {
+    let category = if error.exit == Exit::Environment {
+        ErrorCategory::Environment
     } else {
-        Blame::Data
+        ErrorCategory::Data
     };
-    Error {
+    ReplError {
         code: error.code,
         help: error.hints.into_iter().next(),
-        blame,
-        ..Error::new(error.message)
+        category,
+        ..ReplError::new(error.message)
     }
 }
 
-impl Host for Origin {
-    fn root(&self) -> Result<PathBuf, Error> {
+impl ExportHost for Origin {
+    fn root(&self) -> Result<PathBuf, ReplError> {
         let directory = self.global.directory();
         let root = WorkingCopy::find(directory).unwrap_or_else(|| directory.to_owned());
         root.canonicalize()
             .map_err(|error| of_command(CommandError::io("use", &root)(error)))
     }
 
-    fn inferred(&self, root: &Path) -> Result<Option<Vec<(String, String)>>, Error> {
+    fn inferred(&self, root: &Path) -> Result<Option<Vec<(String, String)>>, ReplError> {
         if self.args.data.is_empty() {
             return Ok(None);
         }
@@ -247,7 +247,7 @@ impl Host for Origin {
         .map_err(of_command)
     }
 
-    fn open(&self, tree: Arc<dyn FileTree>) -> Result<Workspace, Error> {
+    fn open(&self, tree: Arc<dyn FileTree>) -> Result<Workspace, ReplError> {
         let workspace = Workspace::with_tree(tree, self.global.env.as_deref())?;
         Ok(workspace
             .with_variables(self.global.variables.clone())?

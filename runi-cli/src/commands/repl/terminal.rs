@@ -5,8 +5,8 @@ use super::origin::Origin;
 use super::preview::Previews;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
-use runi_repl::history::{self, History};
-use runi_repl::{Session, is_complete, render};
+use runi_repl::history::{self, LineHistory};
+use runi_repl::{ReplSession, is_complete, render};
 use rustyline::completion::{Completer, Pair};
 use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
@@ -27,11 +27,11 @@ pub(super) struct Shared {
     pub origin: Origin,
     /// It is set when the loading has ended, and has the messages of the loading.
     loaded: OnceLock<String>,
-    session: Mutex<Result<Session, Exit>>,
+    session: Mutex<Result<ReplSession, Exit>>,
 }
 
 impl Shared {
-    fn session(&self) -> MutexGuard<'_, Result<Session, Exit>> {
+    fn session(&self) -> MutexGuard<'_, Result<ReplSession, Exit>> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -46,7 +46,7 @@ impl Shared {
     }
 
     /// The session as soon as it is loaded.
-    pub(super) fn wait(&self) -> Option<Session> {
+    pub(super) fn wait(&self) -> Option<ReplSession> {
         self.loaded.wait();
         self.session().clone().ok()
     }
@@ -101,7 +101,7 @@ impl Completer for Assistant {
             .origin
             .width()
             .map_or(usize::MAX, |width| width - 2);
-        let pair = |found: runi_repl::Candidate| Pair {
+        let pair = |found: runi_repl::CompletionCandidate| Pair {
             display: render::cut(&format!("{} ({})", found.text, found.detail), width),
             replacement: found.text,
         };
@@ -188,7 +188,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
         previews: previews.clone(),
     }));
 
-    let history = History::open()
+    let history = LineHistory::open()
         .inspect_err(|error| shell.warn(&format!("the history is not saved: {error}")))
         .ok();
     for line in history.iter().flat_map(|(_, lines)| lines) {

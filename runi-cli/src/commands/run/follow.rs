@@ -61,11 +61,11 @@ pub(crate) fn exec(
             let sender = sender.clone();
             streams.push(scope.spawn(move || {
                 // The receiver lives longer than all streams.
-                let blame = follow(pipeline, options, &mut |outcome, wait| {
+                let category = follow(pipeline, options, &mut |outcome, wait| {
                     _ = sender.send((outcome, wait))
                 });
                 options.interrupt.store(true, Relaxed);
-                blame
+                category
             }));
         }
         drop(sender);
@@ -99,7 +99,7 @@ pub(crate) fn exec(
         let exits = streams.into_iter().filter_map(|stream| {
             stream
                 .join()
-                .map_or(Some(Exit::Problems), |blame| blame.map(Exit::from))
+                .map_or(Some(Exit::Problems), |category| category.map(Exit::from))
         });
         Ok(exits.reduce(|first, _| first).unwrap_or(Exit::Ok))
     })

@@ -14,14 +14,14 @@ use crate::shell::{Shell, Tone, write_stderr};
 use crate::telemetry::Exports;
 use crate::{artifact, comparison, keys, workspace};
 use clap::Args;
-use runi_diff::Request;
-use runi_engine::run::{Rerun, RunOptions, RunOutcome};
-use runi_engine::runner::{BackfillPlanner, Event, Summary};
+use runi_diff::DiffRequest;
+use runi_engine::run::{RerunMode, RunOptions, RunOutcome};
+use runi_engine::runner::{BackfillPlanner, RunnerEvent, RunnerSummary};
 use runi_io::alerts::send_not_started;
 use runi_io::commit::{SweepReport, sweep};
 use runi_io::run_log::LastOutputs;
-use runi_lang::workspace::manifest::Purpose;
-use runi_lang::workspace::{Runnable, Workspace};
+use runi_lang::workspace::manifest::SignaturePurpose;
+use runi_lang::workspace::{RunnableScenarios, Workspace};
 use runi_model::diagnostics::run::OUTPUT_REFUSED;
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRun, NotRunReason, NotWritten, RunRecord, RunStatus};
@@ -131,7 +131,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     if args.changed.is_some() && selectors.is_empty() {
         shell.note("no scenario has changed");
         if is_json {
-            print_json(&Summary::default(), shell)?;
+            print_json(&RunnerSummary::default(), shell)?;
         }
         return Ok(Exit::Ok);
     }
@@ -155,7 +155,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     options.artifact = artifact.map(|artifact| artifact.digest().to_string());
     options.project.clone_from(&workspace.manifest().name);
     if let Some(sink) = &args.rerun {
-        options.rerun = Rerun::plan(
+        options.rerun = RerunMode::plan(
             sink.as_deref(),
             &selected.pipelines,
             &swept.publishes.completed,
@@ -193,9 +193,9 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
 /// Selects the scenarios that changed since a revision, or else the default branch, and all that read from them.
 fn changed(since: &str, global: &Global) -> Result<Vec<String>, CommandError> {
     let request = if since.is_empty() {
-        Request::Branch
+        DiffRequest::Branch
     } else {
-        Request::Since(since.to_owned())
+        DiffRequest::Since(since.to_owned())
     };
     Ok(comparison::changed_scenarios(&request, global)?
         .into_iter()
@@ -204,7 +204,12 @@ fn changed(since: &str, global: &Global) -> Result<Vec<String>, CommandError> {
 }
 
 /// Sends the alerts of scenarios that cannot run because a file or a secret is missing.
-fn send_alerts(selected: &Runnable, root: &Path, exports: &mut Exports<'_>, shell: &Shell) {
+fn send_alerts(
+    selected: &RunnableScenarios,
+    root: &Path,
+    exports: &mut Exports<'_>,
+    shell: &Shell,
+) {
     for pipeline in &selected.pipelines {
         let reasons = selected.missing_requirements(pipeline);
         if reasons.is_empty() {
@@ -366,7 +371,7 @@ fn signing_key(
 
     let settings = artifact::settings(args.policy.as_deref(), global)?;
     let name = Some(name.as_str()).filter(|name| !name.is_empty());
-    keys::load(name, "--sign=", Purpose::Outputs, &settings).map(Some)
+    keys::load(name, "--sign=", SignaturePurpose::Outputs, &settings).map(Some)
 }
 
 /// Applies the flags, and the request of the slice that this process runs in.
@@ -402,7 +407,7 @@ fn run_with_progress(
     args: &RunArgs,
     exports: &mut Exports<'_>,
     shell: &Shell,
-) -> Result<Summary, CommandError> {
+) -> Result<RunnerSummary, CommandError> {
     let mut progress_thread = None;
     let mut not_run = 0;
     let summary = planner.run(
@@ -410,19 +415,19 @@ fn run_with_progress(
         options,
         args.keep_going,
         &mut |event| match event {
-            Event::Started { pipeline, progress } => {
+            RunnerEvent::Started { pipeline, progress } => {
                 exports.started(pipeline, progress);
                 progress_thread = Some(ProgressThread::start(shell, &pipeline.slug, progress));
             }
-            Event::Finished(outcome) => {
+            RunnerEvent::Finished(outcome) => {
                 progress_thread = None;
                 exports.finished(&outcome.record);
                 print_outcome(outcome, args.format == DataFormat::Json, shell);
             }
-            Event::MarkerFailed { error, .. } => {
+            RunnerEvent::MarkerFailed { error, .. } => {
                 shell.error(&error.into());
             }
-            Event::Waiting { pipeline, wait } => {
+            RunnerEvent::Waiting { pipeline, wait } => {
                 exports.waits();
                 shell.status(
                     Tone::Warn,
@@ -436,7 +441,7 @@ fn run_with_progress(
                     ),
                 );
             }
-            Event::NotRun(scenario) => {
+            RunnerEvent::NotRun(scenario) => {
                 not_run += 1;
                 if not_run <= NOT_RUN_SHOWN {
                     shell.status(Tone::Warn, "Skipped", &reason(scenario));
@@ -465,7 +470,7 @@ fn run_with_progress(
 }
 
 fn sign_runs(
-    summary: &Summary,
+    summary: &RunnerSummary,
     root: &Path,
     name: &str,
     key: &ArtifactSigner,
@@ -492,7 +497,7 @@ fn sign_runs(
     Ok(())
 }
 
-fn print_json(summary: &Summary, shell: &Shell) -> Result<(), CommandError> {
+fn print_json(summary: &RunnerSummary, shell: &Shell) -> Result<(), CommandError> {
     let runs: Vec<&RunRecord> = summary.runs.iter().map(|outcome| &outcome.record).collect();
     let quarantined: Vec<_> = summary
         .runs
@@ -522,7 +527,7 @@ fn run_batches(
     let mut exports = Exports::new(workspace, &options.root, selected, shell);
     let summary = run_with_progress(&mut planner, &pipelines, options, args, &mut exports, shell)?;
 
-    if args.rerun.is_some() && summary.blame().is_none() {
+    if args.rerun.is_some() && summary.category().is_none() {
         offer_readers(workspace, selected, &args.intervals, shell);
     }
     if let Some((name, key)) = &key {
@@ -532,5 +537,5 @@ fn run_batches(
         print_json(&summary, shell)?;
     }
 
-    Ok(summary.blame().or(planner.failure()).map(Exit::from))
+    Ok(summary.category().or(planner.failure()).map(Exit::from))
 }

@@ -76,7 +76,7 @@ impl Progress {
             .for_each(|error| _ = shell.error(&error.into()));
 
         if record.status == RunStatus::Failed {
-            self.failure = Some(error.map_or(Exit::Problems, |error| error.blame().into()));
+            self.failure = Some(error.map_or(Exit::Problems, |error| error.category().into()));
         } else if self.logged.is_none_or(|logged| logged.elapsed() >= LOGS) {
             self.logged = Some(Instant::now());
             shell.message(batch_line(&record).trim_end());

@@ -5,27 +5,27 @@ use crate::cli::Global;
 use crate::error::CommandError;
 use crate::shell::Shell;
 use crate::workspace;
-use runi_diff::Request;
+use runi_diff::DiffRequest;
 use runi_model::name::MANIFEST;
-use runi_test::fingerprint::Fingerprint;
-use runi_test::properties::Settings;
-use runi_test::report::{Outcome, TestResult};
+use runi_test::fingerprint::TestFingerprint;
+use runi_test::properties::PropertySettings;
+use runi_test::report::{TestOutcome, TestResult};
 use runi_test::runs::TestRuns;
-use runi_test::suite::{Selection, Suite, Test};
+use runi_test::suite::{SuiteTest, TestSelection, TestSuite};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 /// Keeps the tests that are new or different in the working copy, compared with the merge base of `revision` and `HEAD`.
 pub(super) fn retain(
-    tests: &mut Vec<Test<'_>>,
-    suite: &Suite<'_>,
+    tests: &mut Vec<SuiteTest<'_>>,
+    suite: &TestSuite<'_>,
     revision: &str,
-    properties: Option<Settings>,
+    properties: Option<PropertySettings>,
     global: &Global,
 ) -> Result<(), CommandError> {
-    let of_tests = |old: &Suite<'_>| {
-        old.fingerprints(&old.tests(&Selection::default().with_properties(properties)))
+    let of_tests = |old: &TestSuite<'_>| {
+        old.fingerprints(&old.tests(&TestSelection::default().with_properties(properties)))
             .into_iter()
             .flatten()
             .collect()
@@ -44,14 +44,14 @@ pub(super) fn retain(
 pub(super) fn report(
     error: CommandError,
     format: TestFormat,
-    suite: &Suite<'_>,
+    suite: &TestSuite<'_>,
     shell: &Shell,
 ) -> CommandError {
     if matches!(format, TestFormat::Human | TestFormat::Json) {
         return error;
     }
 
-    let outcome = Outcome::Broken {
+    let outcome = TestOutcome::Broken {
         message: error.message.clone(),
     };
     let result = TestResult {
@@ -76,9 +76,9 @@ pub(super) fn known(
     root: &Path,
     revision: &str,
     global: &Global,
-    collect: impl FnOnce(&Suite<'_>) -> BTreeSet<Fingerprint>,
-) -> Result<BTreeSet<Fingerprint>, CommandError> {
-    let pair = Request::Since(revision.to_owned()).open(root)?;
+    collect: impl FnOnce(&TestSuite<'_>) -> BTreeSet<TestFingerprint>,
+) -> Result<BTreeSet<TestFingerprint>, CommandError> {
+    let pair = DiffRequest::Since(revision.to_owned()).open(root)?;
     let Ok((workspace, _)) = workspace::check(&Global {
         files: Some(pair.base.tree),
         ..global.clone()
@@ -89,7 +89,7 @@ pub(super) fn known(
     let Ok(pipelines) = workspace.pipelines(&*engine, &[]) else {
         return Ok(BTreeSet::new());
     };
-    Ok(collect(&Suite {
+    Ok(collect(&TestSuite {
         workspace: &workspace,
         pipelines: &pipelines,
         engine: &*engine,

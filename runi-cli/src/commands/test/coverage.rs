@@ -7,8 +7,8 @@ use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, Tone};
 use clap::Args;
-use runi_test::coverage::{Coverage, Kind};
-use runi_test::suite::Suite;
+use runi_test::coverage::{CoverageKind, CoverageReport};
+use runi_test::suite::TestSuite;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -32,7 +32,7 @@ pub(crate) struct CoverageArgs {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Minimum {
-    kind: Option<Kind>,
+    kind: Option<CoverageKind>,
     percent: f64,
 }
 
@@ -40,10 +40,14 @@ fn minimum(text: &str) -> Result<Minimum, ArgValueError> {
     let (kind, percent) = match text.split_once('=') {
         None => (None, text),
         Some((name, percent)) => {
-            let kind = Kind::ALL.into_iter().find(|kind| kind.as_str() == name);
+            let kind = CoverageKind::ALL
+                .into_iter()
+                .find(|kind| kind.as_str() == name);
             (
                 Some(kind.ok_or_else(|| {
-                    ArgValueError::UnknownChoice(Kind::ALL.map(Kind::as_str).to_vec())
+                    ArgValueError::UnknownChoice(
+                        CoverageKind::ALL.map(CoverageKind::as_str).to_vec(),
+                    )
                 })?),
                 percent,
             )
@@ -61,8 +65,8 @@ fn minimum(text: &str) -> Result<Minimum, ArgValueError> {
 }
 
 pub(super) fn report(
-    coverage: &Coverage,
-    suite: &Suite<'_>,
+    coverage: &CoverageReport,
+    suite: &TestSuite<'_>,
     args: &CoverageArgs,
     format: TestFormat,
     shell: &Shell,

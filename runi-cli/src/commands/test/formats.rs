@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use runi_model::diagnostic::render::{escape_github_property, escape_github_text, repository_path};
-use runi_test::report::Outcome;
+use runi_test::report::TestOutcome;
 use runi_test::runs::TestRuns;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -29,7 +29,7 @@ pub(crate) fn counts(tests: &[TestRuns]) -> String {
     let failed = tests.iter().filter(|test| !test.result.is_ok()).count() - flaky;
     let updated = tests
         .iter()
-        .filter(|test| matches!(test.result.outcome, Outcome::Updated))
+        .filter(|test| matches!(test.result.outcome, TestOutcome::Updated))
         .count();
     let optional = |count: usize, word: &str| {
         if count > 0 {
@@ -78,8 +78,8 @@ pub(super) fn entries(tests: &[TestRuns]) -> Vec<Entry> {
                 FLAKY,
                 format!("the test failed in {} of {} runs", test.failures, test.runs),
             ),
-            Outcome::Broken { message } => (BROKEN, message.clone()),
-            Outcome::Violated { findings, .. } => (
+            TestOutcome::Broken { message } => (BROKEN, message.clone()),
+            TestOutcome::Violated { findings, .. } => (
                 "failed",
                 findings
                     .iter()

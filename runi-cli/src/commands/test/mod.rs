@@ -22,11 +22,11 @@ use formats::TestFormat;
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostic::Diagnostic;
 use runi_sbom::{Artifact, ArtifactReference};
-use runi_test::coverage::{Coverage, Partial};
-use runi_test::partition::Partition;
-use runi_test::report::{Outcome, TestResult};
-use runi_test::runs::{Repeat, TestRuns};
-use runi_test::suite::{Definition, Selection, Suite, Test};
+use runi_test::coverage::{CoverageReport, PartialRun};
+use runi_test::partition::TestPartition;
+use runi_test::report::{TestOutcome, TestResult};
+use runi_test::runs::{RepeatPolicy, TestRuns};
+use runi_test::suite::{SuiteTest, TestDefinition, TestSelection, TestSuite};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -65,7 +65,7 @@ pub(crate) struct TestArgs {
     pub changed_since: Option<String>,
     /// Run one shard of the tests, such as 2/3
     #[arg(long, value_name = "I/N")]
-    pub partition: Option<Partition>,
+    pub partition: Option<TestPartition>,
     /// Run each test N times to find flakes (default: only a test that fails runs again)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = ["update", "review"])]
     pub repeat: Option<u32>,
@@ -100,13 +100,13 @@ pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Ex
 }
 
 fn test(
-    suite: &Suite<'_>,
+    suite: &TestSuite<'_>,
     args: &TestArgs,
     start: Instant,
     global: &Global,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let selection = Selection::select(suite.workspace, &args.names)?
+    let selection = TestSelection::select(suite.workspace, &args.names)?
         .with_properties(args.synthetic.requested());
     let mut tests = suite.tests(&selection);
     if !args.names.is_empty() && tests.is_empty() && !args.coverage.coverage {
@@ -121,7 +121,7 @@ fn test(
 
     let results = if args.goldens.update || args.goldens.review {
         let mut results: Vec<TestResult> = suite
-            .run_all(&tests, Repeat::Times(1))
+            .run_all(&tests, RepeatPolicy::Times(1))
             .into_iter()
             .map(|runs| runs.result)
             .collect();
@@ -131,11 +131,15 @@ fn test(
             .map(|result| TestRuns::once(result, Duration::ZERO))
             .collect()
     } else {
-        suite.run_all(&tests, args.repeat.map_or(Repeat::Failures, Repeat::Times))
+        suite.run_all(
+            &tests,
+            args.repeat
+                .map_or(RepeatPolicy::Failures, RepeatPolicy::Times),
+        )
     };
     print(&results, args.format, suite.root, shell)?;
 
-    let passed: Vec<&Test<'_>> = tests
+    let passed: Vec<&SuiteTest<'_>> = tests
         .iter()
         .zip(&results)
         .filter(|(_, runs)| runs.result.is_ok())
@@ -168,18 +172,18 @@ fn test(
     }
 
     // Synthetic rows reach much, but nobody has said what they should become.
-    let passed: Vec<&Test<'_>> = passed
+    let passed: Vec<&SuiteTest<'_>> = passed
         .into_iter()
-        .filter(|test| !matches!(test.definition, Definition::Properties(..)))
+        .filter(|test| !matches!(test.definition, TestDefinition::Properties(..)))
         .collect();
-    let partial = (tests.len() < selected).then_some(Partial {
+    let partial = (tests.len() < selected).then_some(PartialRun {
         ran: tests.len(),
         tests: selected,
     });
     match coverage::report(
-        &Coverage {
+        &CoverageReport {
             partial,
-            ..Coverage::measure(suite, &selection, &passed)
+            ..CoverageReport::measure(suite, &selection, &passed)
         },
         suite,
         &args.coverage,
@@ -223,7 +227,7 @@ pub(super) fn test_artifact(
 ) -> Result<Vec<TestResult>, CommandError> {
     let (_directory, global) = unpack(artifact, global)?;
     with_suite(Some(artifact), TestFormat::Human, &global, shell, |suite| {
-        Ok(suite.run(&Selection::default()))
+        Ok(suite.run(&TestSelection::default()))
     })
 }
 
@@ -245,7 +249,7 @@ fn with_suite<T>(
     format: TestFormat,
     global: &Global,
     shell: &Shell,
-    work: impl FnOnce(&Suite<'_>) -> Result<T, CommandError>,
+    work: impl FnOnce(&TestSuite<'_>) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
     let (workspace, mut selected) =
         workspace::select(global, &[], true, format == TestFormat::Json, shell)?;
@@ -273,7 +277,7 @@ fn with_suite<T>(
     if let Some(artifact) = artifact {
         artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
     }
-    work(&Suite {
+    work(&TestSuite {
         workspace: &workspace,
         pipelines: &selected.pipelines,
         engine: &*workspace::engine(),
@@ -282,10 +286,10 @@ fn with_suite<T>(
 }
 
 fn as_test(error: &Diagnostic, workspace: &Workspace) -> TestRuns {
-    let place = path_and_line(&error.place, &|path: &str| {
+    let place = path_and_line(&error.span, &|path: &str| {
         workspace.text(path).map(|text| text.to_string())
     });
-    let outcome = Outcome::Broken {
+    let outcome = TestOutcome::Broken {
         message: error.message.clone(),
     };
     TestRuns::once(
@@ -301,8 +305,8 @@ fn as_test(error: &Diagnostic, workspace: &Workspace) -> TestRuns {
 
 /// Applies `--partition` and `--changed-since`.
 fn narrow(
-    tests: &mut Vec<Test<'_>>,
-    suite: &Suite<'_>,
+    tests: &mut Vec<SuiteTest<'_>>,
+    suite: &TestSuite<'_>,
     args: &TestArgs,
     global: &Global,
     shell: &Shell,

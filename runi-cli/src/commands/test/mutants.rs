@@ -10,9 +10,9 @@ use crate::shell::{Shell, Tone};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use runi_model::text::plural;
-use runi_test::mutants::{Mutants, Report, Survivor, Untested};
+use runi_test::mutants::{MutantSet, MutationReport, ReportedMutant, UntestedItem};
 use runi_test::runs::TestRuns;
-use runi_test::suite::{Selection, Suite};
+use runi_test::suite::{TestSelection, TestSuite};
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
@@ -31,23 +31,23 @@ pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Ex
 }
 
 fn test(
-    suite: &Suite<'_>,
+    suite: &TestSuite<'_>,
     args: &TestArgs,
     start: Instant,
     global: &Global,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let selection = Selection::select(suite.workspace, &args.names)?;
+    let selection = TestSelection::select(suite.workspace, &args.names)?;
     let known = args
         .changed_since
         .as_ref()
-        .map(|revision| changed::known(suite.root, revision, global, Mutants::fingerprints));
+        .map(|revision| changed::known(suite.root, revision, global, MutantSet::fingerprints));
     let known = known
         .transpose()
         .map_err(|error| changed::report(error, args.format, suite, shell))?
         .unwrap_or_default();
 
-    let mut mutants = match Mutants::find(*suite, &selection, &known) {
+    let mut mutants = match MutantSet::find(*suite, &selection, &known) {
         Ok(mutants) => mutants,
         Err(failed) => {
             let tests = plural(failed.len() as u64, "test");
@@ -121,9 +121,9 @@ fn test(
 }
 
 /// A caught mutant is a test that passes. A survivor, and a scenario or a step without tests, is one that fails.
-fn entries(report: &Report) -> Vec<Entry> {
-    let mutant = |mutant: &Survivor, problem| {
-        let Survivor {
+fn entries(report: &MutationReport) -> Vec<Entry> {
+    let mutant = |mutant: &ReportedMutant, problem| {
+        let ReportedMutant {
             operator,
             path,
             line,
@@ -150,7 +150,7 @@ fn entries(report: &Report) -> Vec<Entry> {
         }
     };
 
-    let survived = |survivor: &Survivor| {
+    let survived = |survivor: &ReportedMutant| {
         mutant(
             survivor,
             Some(Problem {
@@ -161,8 +161,8 @@ fn entries(report: &Report) -> Vec<Entry> {
         )
     };
 
-    let untested = |untested: &Untested| {
-        let Untested {
+    let untested = |untested: &UntestedItem| {
+        let UntestedItem {
             kind,
             name,
             path,
@@ -191,7 +191,7 @@ fn entries(report: &Report) -> Vec<Entry> {
         .collect()
 }
 
-fn markdown(report: &Report) -> String {
+fn markdown(report: &MutationReport) -> String {
     let mut out = format!(
         "### Runi mutants: {} {}\n",
         if report.is_ok() { "✅" } else { "❌" },
@@ -200,8 +200,8 @@ fn markdown(report: &Report) -> String {
     let mut problems = report
         .survivors
         .iter()
-        .map(Survivor::to_text)
-        .chain(report.untested.iter().map(Untested::to_text))
+        .map(ReportedMutant::to_text)
+        .chain(report.untested.iter().map(UntestedItem::to_text))
         .peekable();
     while let Some(text) = problems.next_if(|_| out.len() < MARKDOWN_BYTES) {
         let _ = write!(out, "\n{}", formats::code_block(&text));

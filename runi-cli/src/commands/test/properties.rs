@@ -8,10 +8,10 @@ use crate::files;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use clap::Args;
-use runi_test::coverage::{Coverage, Item};
-use runi_test::properties::{Proposals, Settings};
-use runi_test::runs::Repeat;
-use runi_test::suite::{Definition, Selection, Suite, Test};
+use runi_test::coverage::{CoverageItem, CoverageReport};
+use runi_test::properties::{ExampleProposals, PropertySettings};
+use runi_test::runs::RepeatPolicy;
+use runi_test::suite::{SuiteTest, TestDefinition, TestSelection, TestSuite};
 
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct PropertyArgs {
@@ -39,15 +39,15 @@ impl PropertyArgs {
         Ok(())
     }
 
-    fn settings(self) -> Settings {
-        Settings {
+    fn settings(self) -> PropertySettings {
+        PropertySettings {
             rows: self.rows.unwrap_or(100),
             seed: self.seed.unwrap_or(0),
         }
     }
 
     /// `None` without `--properties`.
-    pub(super) fn requested(self) -> Option<Settings> {
+    pub(super) fn requested(self) -> Option<PropertySettings> {
         self.properties.then(|| self.settings())
     }
 }
@@ -62,7 +62,7 @@ pub(super) fn write_examples(
     })
 }
 
-fn describe(item: &Item) -> String {
+fn describe(item: &CoverageItem) -> String {
     let subject = item
         .subject
         .split_whitespace()
@@ -81,11 +81,11 @@ fn describe(item: &Item) -> String {
     )
 }
 
-fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let selection = Selection::select(suite.workspace, &args.names)?;
+fn write(suite: &TestSuite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    let selection = TestSelection::select(suite.workspace, &args.names)?;
     let tests = suite.tests(&selection);
-    let results = suite.run_all(&tests, Repeat::Times(1));
-    let passed: Vec<&Test<'_>> = tests
+    let results = suite.run_all(&tests, RepeatPolicy::Times(1));
+    let passed: Vec<&SuiteTest<'_>> = tests
         .iter()
         .zip(&results)
         .filter(|(_, runs)| runs.result.is_ok())
@@ -102,14 +102,14 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
     }
 
     // It expects what the contracts say, so it does not notice a mistake in them or in a step.
-    let passed: Vec<&Test<'_>> = passed
+    let passed: Vec<&SuiteTest<'_>> = passed
         .into_iter()
-        .filter(|test| !matches!(test.definition, Definition::Synthetic(..)))
+        .filter(|test| !matches!(test.definition, TestDefinition::Synthetic(..)))
         .collect();
-    let proposals = Proposals::find(
+    let proposals = ExampleProposals::find(
         suite,
         &selection,
-        &Coverage::measure(suite, &selection, &passed),
+        &CoverageReport::measure(suite, &selection, &passed),
         args.synthetic.settings(),
     );
 

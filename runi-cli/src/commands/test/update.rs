@@ -4,9 +4,9 @@ use crate::error::CommandError;
 use crate::render::text::plural;
 use crate::shell::Shell;
 use clap::Args;
-use runi_test::Updates;
+use runi_test::GoldenUpdates;
 use runi_test::report::TestResult;
-use runi_test::suite::Suite;
+use runi_test::suite::TestSuite;
 use std::io::IsTerminal;
 
 #[derive(Debug, Clone, Copy, Default, Args)]
@@ -51,7 +51,7 @@ impl UpdateArgs {
     /// Writes the accepted goldens, and replaces their results.
     pub(super) fn update(
         self,
-        suite: &Suite<'_>,
+        suite: &TestSuite<'_>,
         results: &mut [TestResult],
         shell: &Shell,
     ) -> Result<(), CommandError> {
@@ -59,7 +59,7 @@ impl UpdateArgs {
         if !(self.yes || (self.update || self.review) && can_ask()) {
             return Ok(());
         }
-        let mut updates = Updates::new(*suite, results);
+        let mut updates = GoldenUpdates::new(*suite, results);
         loop {
             let pending = updates.next_round(results);
             if pending.is_empty() {
@@ -86,7 +86,7 @@ impl UpdateArgs {
     /// Returns whether the user has agreed.
     fn accept_all(
         self,
-        updates: &mut Updates<'_>,
+        updates: &mut GoldenUpdates<'_>,
         pending: &[usize],
         results: &mut [TestResult],
         shell: &Shell,
@@ -149,7 +149,7 @@ fn change(text: &str) -> String {
 
 /// Each accepted golden is written at once, so it stays if the user stops. Returns `false` in this case.
 fn review(
-    updates: &mut Updates<'_>,
+    updates: &mut GoldenUpdates<'_>,
     pending: &[usize],
     results: &mut [TestResult],
     shell: &Shell,

@@ -3,7 +3,7 @@
 //! An event only says when to look. Two listings say what has changed, so it does not matter in which steps an editor saves.
 
 use super::changes::{Changes, walk};
-use runi_test::watch::Inputs;
+use runi_test::watch::WatchedInputs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
 use std::path::{Path, PathBuf};
@@ -35,14 +35,14 @@ impl Edits {
     }
 
     /// Whether an input has changed since the round has started.
-    pub(super) fn are_waiting(&self, inputs: &Inputs) -> bool {
+    pub(super) fn are_waiting(&self, inputs: &WatchedInputs) -> bool {
         self.changes.are_waiting() && !changed(&self.seen, &list(&self.root), inputs).is_empty()
     }
 
     /// The inputs that the next burst of edits changes, adds or removes. `None` if `stops` has become true.
     pub(super) fn next(
         &mut self,
-        inputs: &Inputs,
+        inputs: &WatchedInputs,
         stops: &dyn Fn() -> bool,
     ) -> Option<BTreeSet<String>> {
         let mut paths = BTreeSet::new();
@@ -105,7 +105,7 @@ fn own_logs() -> impl Fn(&Metadata) -> bool {
     |_: &Metadata| false
 }
 
-fn changed(old: &Listing, new: &Listing, inputs: &Inputs) -> BTreeSet<String> {
+fn changed(old: &Listing, new: &Listing, inputs: &WatchedInputs) -> BTreeSet<String> {
     let written = new
         .iter()
         .filter(|(path, file)| old.get(*path) != Some(*file))

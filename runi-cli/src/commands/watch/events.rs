@@ -8,9 +8,9 @@ use crate::render::text::{elapsed, plural};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use runi_engine::run::RunOutcome;
-use runi_lang::workspace::Report;
+use runi_lang::workspace::CheckReport;
 use runi_test::runs::TestRuns;
-use runi_test::watch::Tested;
+use runi_test::watch::RetestOutcome;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -53,7 +53,7 @@ impl Events<'_> {
         self.print(|| json!({ "event": "started", "changed": changed }), text);
     }
 
-    pub(super) fn checked(&self, report: &Report) {
+    pub(super) fn checked(&self, report: &CheckReport) {
         let text = |shell: &Shell| {
             workspace::print_diagnostics(report, DiagnosticFormat::Human, "", shell);
             let tone = if report.has_errors() {
@@ -84,8 +84,8 @@ impl Events<'_> {
         );
     }
 
-    pub(super) fn tested(&self, tested: &Tested, start: Instant) {
-        let Tested {
+    pub(super) fn tested(&self, tested: &RetestOutcome, start: Instant) {
+        let RetestOutcome {
             results,
             unchanged,
             still_failing,

@@ -15,10 +15,10 @@ use clap::Args;
 use edits::Edits;
 use events::Events;
 use runi_engine::run::RunOptions;
-use runi_lang::workspace::{Report, Workspace};
-use runi_test::runs::Repeat;
-use runi_test::suite::Selection;
-use runi_test::watch::{Inputs, Reruns, Retests};
+use runi_lang::workspace::{CheckReport, Workspace};
+use runi_test::runs::RepeatPolicy;
+use runi_test::suite::TestSelection;
+use runi_test::watch::{RerunTracker, RetestTracker, WatchedInputs};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
         runs::check_environment(&workspace)?;
     }
     if !report.has_errors() {
-        Selection::select(&workspace, &args.names)?;
+        TestSelection::select(&workspace, &args.names)?;
     }
 
     let interrupt = interrupt_flag();
@@ -81,9 +81,9 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
         workspace,
         // The first round checks again, so no edit is missed.
         edits: Edits::new(&root, args.poll),
-        inputs: Inputs::default(),
-        tests: Retests::new(root.clone()),
-        runs: Reruns::default(),
+        inputs: WatchedInputs::default(),
+        tests: RetestTracker::new(root.clone()),
+        runs: RerunTracker::default(),
         root,
         interrupt: Arc::clone(&interrupt),
     };
@@ -111,9 +111,9 @@ struct Watch<'a> {
     root: PathBuf,
     workspace: Workspace,
     edits: Edits,
-    inputs: Inputs,
-    tests: Retests,
-    runs: Reruns,
+    inputs: WatchedInputs,
+    tests: RetestTracker,
+    runs: RerunTracker,
     interrupt: Arc<AtomicBool>,
 }
 
@@ -125,7 +125,7 @@ impl Watch<'_> {
 
         let start = Instant::now();
         self.inputs.extend(&self.workspace, std::iter::empty());
-        let selection = Selection::select(&self.workspace, &self.args.names);
+        let selection = TestSelection::select(&self.workspace, &self.args.names);
         let tested = self.tests.round(
             &self.workspace,
             &*workspace::engine(),
@@ -139,7 +139,7 @@ impl Watch<'_> {
                 {
                     results.extend(
                         suite
-                            .run_all(some, Repeat::Times(1))
+                            .run_all(some, RepeatPolicy::Times(1))
                             .into_iter()
                             .inspect(|result| self.events.test(result)),
                     );
@@ -154,19 +154,19 @@ impl Watch<'_> {
         self.events.tested(&tested, start);
 
         // What an earlier version of the workspace has read or written no longer counts.
-        self.inputs = Inputs::default();
+        self.inputs = WatchedInputs::default();
         self.inputs.extend(&self.workspace, self.tests.data());
         let has_run = !self.args.run || self.run(&report)?;
         Ok(has_run && tested.is_ok() && !report.has_errors())
     }
 
     /// Returns whether all runs have succeeded. The others are tried again in the next round.
-    fn run(&mut self, report: &Report) -> Result<bool, CommandError> {
+    fn run(&mut self, report: &CheckReport) -> Result<bool, CommandError> {
         if !self.args.yes {
             runs::check_environment(&self.workspace)?;
         }
 
-        let selection = Selection::select(&self.workspace, &self.args.names)?;
+        let selection = TestSelection::select(&self.workspace, &self.args.names)?;
         let mut pipelines =
             self.runs
                 .due(&self.workspace, &*workspace::engine(), report, &selection)?;

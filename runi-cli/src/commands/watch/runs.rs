@@ -8,8 +8,8 @@ use crate::error::CommandError;
 use crate::intervals::print_notice;
 use crate::shell::Tone;
 use crate::workspace;
-use runi_engine::run::{Rerun, RunOptions};
-use runi_engine::runner::{BackfillPlanner, Event, IntervalRange};
+use runi_engine::run::{RerunMode, RunOptions};
+use runi_engine::runner::{BackfillPlanner, IntervalRange, RunnerEvent};
 use runi_io::commit::sweep;
 use runi_lang::workspace::{DEFAULT_ENVIRONMENT, Workspace};
 use runi_model::ir::{NodeKind, Pipeline, scheme};
@@ -104,7 +104,7 @@ pub(super) fn run(
             .any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous))
     };
     if !pipelines.iter().any(reads_itself) {
-        options.rerun = Rerun::Intervals;
+        options.rerun = RerunMode::Intervals;
     }
     // Such a scenario without intervals must not keep the intervals of the others from running.
     let can_rerun = !pipelines
@@ -112,9 +112,9 @@ pub(super) fn run(
         .any(|pipeline| pipeline.interval.is_some() && reads_itself(pipeline));
     let planning = RunOptions {
         rerun: if can_rerun {
-            Rerun::Intervals
+            RerunMode::Intervals
         } else {
-            Rerun::No
+            RerunMode::No
         },
         ..options.clone()
     };
@@ -127,12 +127,12 @@ pub(super) fn run(
 
     let mut failed = BTreeSet::new();
     planner.run(&pipelines, &options, true, &mut |event| match event {
-        Event::Started { .. } => {}
-        Event::MarkerFailed { slug, error } => {
+        RunnerEvent::Started { .. } => {}
+        RunnerEvent::MarkerFailed { slug, error } => {
             events.error(&error.into());
             failed.insert(slug.to_owned());
         }
-        Event::Finished(outcome) => {
+        RunnerEvent::Finished(outcome) => {
             events.run(outcome);
             if outcome.record.status == RunStatus::Succeeded {
                 failed.remove(&outcome.record.slug);
@@ -140,7 +140,7 @@ pub(super) fn run(
                 failed.insert(outcome.record.slug.clone());
             }
         }
-        Event::Waiting { pipeline, wait } => {
+        RunnerEvent::Waiting { pipeline, wait } => {
             let wait = runi_model::scalar::Duration {
                 ms: wait.as_millis() as u64,
             };
@@ -150,7 +150,7 @@ pub(super) fn run(
                 &format!("`{}` in {wait}", pipeline.slug),
             );
         }
-        Event::NotRun(scenario) => {
+        RunnerEvent::NotRun(scenario) => {
             events.not_run(&scenario.slug, &reason(scenario));
             failed.insert(scenario.slug.clone());
         }

@@ -9,7 +9,7 @@ use miette::{
     ThemeStyles,
 };
 use runi_model::diagnostic::render::LineIndex;
-use runi_model::diagnostic::{Applicability, Diagnostic, Place, Severity};
+use runi_model::diagnostic::{Applicability, Diagnostic, DiagnosticSpan, Severity};
 use runi_model::diagnostics::workspace::LITERAL_SECRET;
 use std::fmt;
 
@@ -24,10 +24,10 @@ pub(crate) fn print(
 ) {
     let renderer = DiagnosticRenderer::new(shell.colors_stderr());
     // The output may go to a log that more people can read than the file.
-    let secrets: Vec<&Place> = diagnostics
+    let secrets: Vec<&DiagnosticSpan> = diagnostics
         .iter()
         .filter(|found| found.code == LITERAL_SECRET.id)
-        .map(|found| &found.place)
+        .map(|found| &found.span)
         .collect();
     let source = |path: &str| {
         source(path).map(|text| without(text, secrets.iter().filter(|place| place.path == path)))
@@ -43,7 +43,7 @@ pub(crate) fn print(
 }
 
 /// Replaces places of a text by asterisks.
-fn without<'p>(mut text: String, places: impl Iterator<Item = &'p &'p Place>) -> String {
+fn without<'p>(mut text: String, places: impl Iterator<Item = &'p &'p DiagnosticSpan>) -> String {
     for range in places.filter_map(|place| place.text_range()) {
         let (start, end) = (usize::from(range.start()), usize::from(range.end()));
         if text.get(start..end).is_some() {
@@ -118,8 +118,8 @@ impl MietteReport {
         let (here, elsewhere): (Vec<_>, Vec<_>) = diagnostic
             .labels
             .iter()
-            .partition(|label| label.place.path == diagnostic.place.path);
-        let mut labels: Vec<LabeledSpan> = span(&diagnostic.place)
+            .partition(|label| label.span.path == diagnostic.span.path);
+        let mut labels: Vec<LabeledSpan> = span(&diagnostic.span)
             .map(|span| {
                 LabeledSpan::new_primary_with_span(
                     Some(diagnostic.label.clone()).filter(|label| !label.is_empty()),
@@ -131,14 +131,14 @@ impl MietteReport {
         labels.extend(here.iter().filter_map(|label| {
             Some(LabeledSpan::new_with_span(
                 Some(label.message.clone()),
-                span(&label.place)?,
+                span(&label.span)?,
             ))
         }));
 
         let mut help: Vec<String> = Vec::new();
-        let own_excerpt = excerpt(&diagnostic.place, source, &mut labels);
-        if own_excerpt.is_none() && !diagnostic.place.path.is_empty() {
-            help.push(format!("in {}", path_and_line(&diagnostic.place, source)));
+        let own_excerpt = excerpt(&diagnostic.span, source, &mut labels);
+        if own_excerpt.is_none() && !diagnostic.span.path.is_empty() {
+            help.push(format!("in {}", path_and_line(&diagnostic.span, source)));
         }
         help.extend(diagnostic.help.clone());
         help.extend(
@@ -168,7 +168,7 @@ impl MietteReport {
             related: elsewhere
                 .into_iter()
                 .map(|label| {
-                    let mut labels: Vec<LabeledSpan> = span(&label.place)
+                    let mut labels: Vec<LabeledSpan> = span(&label.span)
                         .map(|span| LabeledSpan::new_primary_with_span(None, span))
                         .into_iter()
                         .collect();
@@ -177,7 +177,7 @@ impl MietteReport {
                         code: String::new(),
                         severity: miette::Severity::Advice,
                         help: None,
-                        source: excerpt(&label.place, source, &mut labels),
+                        source: excerpt(&label.span, source, &mut labels),
                         labels,
                         related: Vec::new(),
                     }
@@ -187,7 +187,7 @@ impl MietteReport {
     }
 }
 
-fn span(place: &Place) -> Option<SourceSpan> {
+fn span(place: &DiagnosticSpan) -> Option<SourceSpan> {
     let range = place.text_range()?;
     Some(SourceSpan::new(
         usize::from(range.start()).into(),
@@ -197,7 +197,7 @@ fn span(place: &Place) -> Option<SourceSpan> {
 
 /// The excerpt for a place, if its file is available.
 fn excerpt(
-    place: &Place,
+    place: &DiagnosticSpan,
     source: &dyn Fn(&str) -> Option<String>,
     labels: &mut [LabeledSpan],
 ) -> Option<Excerpt> {
@@ -210,7 +210,10 @@ fn excerpt(
 }
 
 /// `path:line`, or `path` if the text is not available.
-pub(crate) fn path_and_line(place: &Place, source: &dyn Fn(&str) -> Option<String>) -> String {
+pub(crate) fn path_and_line(
+    place: &DiagnosticSpan,
+    source: &dyn Fn(&str) -> Option<String>,
+) -> String {
     match (place.text_range(), source(&place.path)) {
         (Some(range), Some(text)) => format!(
             "{}:{}",

@@ -5,15 +5,18 @@ use super::{importance, mark, side};
 use crate::render::diagnostic::DiagnosticRenderer;
 use crate::render::text::number;
 use runi_diff::render::{describe_evidence, sample_position, subject, version_change};
-use runi_diff::{Decision, Diff, FileSpan, Finding, Hit, ItemDiff, ItemKind, LiveDrift, Status};
-use runi_model::diagnostic::{Diagnostic, Label, Place, Severity};
+use runi_diff::{
+    DiffFinding, FileSpan, FindingDecision, ImpactHit, ItemDiff, ItemKind, ItemStatus, LiveDrift,
+    WorkspaceDiff,
+};
+use runi_model::diagnostic::{Diagnostic, DiagnosticLabel, DiagnosticSpan, Severity};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 /// How many affected places are listed under a finding.
 const PLACES_SHOWN: usize = 8;
 
-pub(super) fn to_text(diff: &Diff, color: bool) -> String {
+pub(super) fn to_text(diff: &WorkspaceDiff, color: bool) -> String {
     let renderer = DiffRenderer {
         diff,
         diagnostics: DiagnosticRenderer::new(color),
@@ -69,7 +72,7 @@ pub(super) fn to_text(diff: &Diff, color: bool) -> String {
 }
 
 struct DiffRenderer<'d> {
-    diff: &'d Diff,
+    diff: &'d WorkspaceDiff,
     diagnostics: DiagnosticRenderer,
 }
 
@@ -89,9 +92,9 @@ impl DiffRenderer<'_> {
 
         let _ = write!(out, "{kind} {} ({path})", item.item.name);
         match (item.status, &item.path_before) {
-            (Status::Added, _) => out.push_str(", new"),
-            (Status::Removed, _) => out.push_str(", removed"),
-            (Status::Moved, Some(before)) => {
+            (ItemStatus::Added, _) => out.push_str(", new"),
+            (ItemStatus::Removed, _) => out.push_str(", removed"),
+            (ItemStatus::Moved, Some(before)) => {
                 let _ = write!(out, ", moved from {before}");
             }
             _ => {}
@@ -111,12 +114,12 @@ impl DiffRenderer<'_> {
     }
 
     /// The finding as a diagnostic, with a label in the old version.
-    fn diagnostic(&self, finding: &Finding) -> Diagnostic {
+    fn diagnostic(&self, finding: &DiffFinding) -> Diagnostic {
         let change = &finding.change;
         let severity = match finding.decision {
-            Decision::Denied => Severity::Error,
-            Decision::Warned => Severity::Warning,
-            Decision::Accepted { .. } | Decision::Allowed => Severity::Note,
+            FindingDecision::Denied => Severity::Error,
+            FindingDecision::Warned => Severity::Warning,
+            FindingDecision::Accepted { .. } | FindingDecision::Allowed => Severity::Note,
         };
 
         let (now, then) = (
@@ -124,8 +127,8 @@ impl DiffRenderer<'_> {
             change.before.as_ref().map(|span| self.old(span)),
         );
         let labels = match (&now, &then) {
-            (Some(_), Some(then)) => vec![Label {
-                place: then.clone(),
+            (Some(_), Some(then)) => vec![DiagnosticLabel {
+                span: then.clone(),
                 message: "the old version".to_owned(),
             }],
             _ => Vec::new(),
@@ -138,7 +141,7 @@ impl DiffRenderer<'_> {
         if let Some(against) = &finding.against {
             notes.push(format!("found against {against}"));
         }
-        if let Decision::Accepted { by, because, until } = &finding.decision {
+        if let FindingDecision::Accepted { by, because, until } = &finding.decision {
             notes.push(format!("accepted by {by} until {until}: {because}"));
         }
         notes.extend(affected(&finding.impact));
@@ -159,9 +162,9 @@ impl DiffRenderer<'_> {
             code: change.rule.id.to_owned(),
             severity,
             message: change.message.clone(),
-            place: now
+            span: now
                 .or(then)
-                .unwrap_or_else(|| Place::file(subject(finding))),
+                .unwrap_or_else(|| DiagnosticSpan::file(subject(finding))),
             label: String::new(),
             labels,
             notes,
@@ -171,8 +174,8 @@ impl DiffRenderer<'_> {
     }
 
     /// Adds the version to the path, because both versions usually have the same path.
-    fn old(&self, span: &FileSpan) -> Place {
-        Place::range(
+    fn old(&self, span: &FileSpan) -> DiagnosticSpan {
+        DiagnosticSpan::range(
             format!("{} at {}", span.path, side(&self.diff.base)),
             span.range,
         )
@@ -193,12 +196,12 @@ impl DiffRenderer<'_> {
     }
 }
 
-fn place(span: &FileSpan) -> Place {
-    Place::range(span.path.clone(), span.range)
+fn place(span: &FileSpan) -> DiagnosticSpan {
+    DiagnosticSpan::range(span.path.clone(), span.range)
 }
 
 /// One line for each affected scenario and sink.
-fn affected(hits: &[Hit]) -> Vec<String> {
+fn affected(hits: &[ImpactHit]) -> Vec<String> {
     let mut lines = BTreeSet::new();
     for hit in hits {
         let sink = match (&hit.sink, &hit.output) {

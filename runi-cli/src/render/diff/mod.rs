@@ -5,10 +5,10 @@ mod short;
 
 use crate::render::text::plural;
 use runi_diff::render::{DecisionCounts, headline};
-use runi_diff::{Decision, Diff, SideInfo};
+use runi_diff::{FindingDecision, SideInfo, WorkspaceDiff};
 
 /// Renders a comparison, so that it fits a screen. With `all`, it has every finding, with excerpts of both versions.
-pub(crate) fn to_text(diff: &Diff, color: bool, all: bool) -> String {
+pub(crate) fn to_text(diff: &WorkspaceDiff, color: bool, all: bool) -> String {
     if all {
         excerpts::to_text(diff, color)
     } else {
@@ -16,26 +16,26 @@ pub(crate) fn to_text(diff: &Diff, color: bool, all: bool) -> String {
     }
 }
 
-fn mark(decision: &Decision) -> &'static str {
+fn mark(decision: &FindingDecision) -> &'static str {
     match decision {
-        Decision::Denied => "×",
-        Decision::Warned => "!",
-        Decision::Accepted { .. } | Decision::Allowed => "✓",
+        FindingDecision::Denied => "×",
+        FindingDecision::Warned => "!",
+        FindingDecision::Accepted { .. } | FindingDecision::Allowed => "✓",
     }
 }
 
 /// The order of decisions. The greatest one matters most.
-fn importance(decision: &Decision) -> u8 {
+fn importance(decision: &FindingDecision) -> u8 {
     match decision {
-        Decision::Denied => 3,
-        Decision::Warned => 2,
-        Decision::Accepted { .. } => 1,
-        Decision::Allowed => 0,
+        FindingDecision::Denied => 3,
+        FindingDecision::Warned => 2,
+        FindingDecision::Accepted { .. } => 1,
+        FindingDecision::Allowed => 0,
     }
 }
 
 /// Such as `merge-base with main (1a2b3c4d5e6f) → working copy: 2 denied, 1 to review, 3 allowed`.
-pub(crate) fn summary(diff: &Diff) -> String {
+pub(crate) fn summary(diff: &WorkspaceDiff) -> String {
     let counts = DecisionCounts::new(diff);
     let mut parts = by_decision(diff.decisions());
     if counts.errors > 0 {
@@ -59,9 +59,9 @@ pub(crate) fn summary(diff: &Diff) -> String {
 }
 
 /// Such as `2 denied` and `1 to review`.
-fn by_decision(decisions: impl Iterator<Item = Decision>) -> Vec<String> {
-    let decisions: Vec<Decision> = decisions.collect();
-    let count = |is_wanted: fn(&Decision) -> bool, name: &str| {
+fn by_decision(decisions: impl Iterator<Item = FindingDecision>) -> Vec<String> {
+    let decisions: Vec<FindingDecision> = decisions.collect();
+    let count = |is_wanted: fn(&FindingDecision) -> bool, name: &str| {
         let count = decisions
             .iter()
             .filter(|decision| is_wanted(decision))
@@ -69,13 +69,22 @@ fn by_decision(decisions: impl Iterator<Item = Decision>) -> Vec<String> {
         (count > 0).then(|| format!("{count} {name}"))
     };
     [
-        count(|decision| matches!(decision, Decision::Denied), "denied"),
-        count(|decision| matches!(decision, Decision::Warned), "to review"),
         count(
-            |decision| matches!(decision, Decision::Accepted { .. }),
+            |decision| matches!(decision, FindingDecision::Denied),
+            "denied",
+        ),
+        count(
+            |decision| matches!(decision, FindingDecision::Warned),
+            "to review",
+        ),
+        count(
+            |decision| matches!(decision, FindingDecision::Accepted { .. }),
             "accepted",
         ),
-        count(|decision| matches!(decision, Decision::Allowed), "allowed"),
+        count(
+            |decision| matches!(decision, FindingDecision::Allowed),
+            "allowed",
+        ),
     ]
     .into_iter()
     .flatten()

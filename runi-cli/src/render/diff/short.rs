@@ -3,9 +3,9 @@
 
 use super::{by_decision, importance, mark};
 use crate::render::diagnostic::path_and_line;
-use runi_diff::render::{Location, Locator, by_severity, describe_evidence, subject};
-use runi_diff::{Decision, Diff, Finding, LiveDrift, Status};
-use runi_model::compatibility::Verdict;
+use runi_diff::render::{FindingLocation, SpanLocator, by_severity, describe_evidence, subject};
+use runi_diff::{DiffFinding, FindingDecision, ItemStatus, LiveDrift, WorkspaceDiff};
+use runi_model::compatibility::CompatibilityVerdict;
 use runi_model::diagnostic::Diagnostic;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ const NAMED: usize = 3;
 /// A line, and more lines about it.
 struct Block {
     /// The decisions about the changes. None for a problem or a moved file.
-    decisions: Vec<Decision>,
+    decisions: Vec<FindingDecision>,
     /// Blocks with a greater importance come first.
     importance: u8,
     line: String,
@@ -45,13 +45,13 @@ impl Block {
     }
 }
 
-pub(super) fn to_text(diff: &Diff) -> String {
+pub(super) fn to_text(diff: &WorkspaceDiff) -> String {
     let mut blocks = problems(diff);
     blocks.extend(changes(diff));
     let moved = diff
         .items
         .iter()
-        .filter(|item| item.status == Status::Moved);
+        .filter(|item| item.status == ItemStatus::Moved);
     blocks.extend(moved.filter_map(|item| {
         let line = format!(
             "✓ {} moved from {} to {}",
@@ -139,7 +139,7 @@ fn shorten(blocks: &mut Vec<Block>) -> Vec<Block> {
 const HELP: &str = "    help: ";
 
 /// The errors of the new version, and what could not be compared.
-fn problems(diff: &Diff) -> Vec<Block> {
+fn problems(diff: &WorkspaceDiff) -> Vec<Block> {
     let text = |path: &str| {
         diff.sources_after
             .get(path)
@@ -149,14 +149,14 @@ fn problems(diff: &Diff) -> Vec<Block> {
 
     let block = |problem: Diagnostic| {
         let (mark, importance) = if problem.is_error() {
-            ("×", importance(&Decision::Denied))
+            ("×", importance(&FindingDecision::Denied))
         } else {
-            ("!", importance(&Decision::Warned))
+            ("!", importance(&FindingDecision::Warned))
         };
         let line = format!(
             "{mark} {} {}: {}",
             problem.code,
-            path_and_line(&problem.place, &text),
+            path_and_line(&problem.span, &text),
             problem.message
         );
         Block {
@@ -175,15 +175,15 @@ fn problems(diff: &Diff) -> Vec<Block> {
 }
 
 /// All changes and all drift.
-fn changes(diff: &Diff) -> Vec<Block> {
-    let locator = Locator::new(diff);
+fn changes(diff: &WorkspaceDiff) -> Vec<Block> {
+    let locator = SpanLocator::new(diff);
 
-    let mut groups: Vec<Vec<&Finding>> = Vec::new();
+    let mut groups: Vec<Vec<&DiffFinding>> = Vec::new();
     // The groups of each message.
     let mut known: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for finding in by_severity(diff) {
         let similar = known.entry(&finding.change.message).or_default();
-        let is_same = |group: &&Vec<&Finding>| {
+        let is_same = |group: &&Vec<&DiffFinding>| {
             group
                 .first()
                 .is_some_and(|first| is_same_change(first, finding))
@@ -230,9 +230,9 @@ fn changes(diff: &Diff) -> Vec<Block> {
 }
 
 /// Whether two items have the same change, which is shown once.
-fn is_same_change(one: &Finding, other: &Finding) -> bool {
+fn is_same_change(one: &DiffFinding, other: &DiffFinding) -> bool {
     let has_own_details =
-        |finding: &Finding| !finding.evidence.is_empty() || finding.against.is_some();
+        |finding: &DiffFinding| !finding.evidence.is_empty() || finding.against.is_some();
     (one.change.rule.id, &one.change.message, &one.decision)
         == (other.change.rule.id, &other.change.message, &other.decision)
         && !has_own_details(one)
@@ -240,9 +240,9 @@ fn is_same_change(one: &Finding, other: &Finding) -> bool {
 }
 
 /// A change of one or several items, with its place, whom it affects, and what to do.
-fn change(findings: &[&Finding], locator: &Locator<'_>) -> Option<Block> {
+fn change(findings: &[&DiffFinding], locator: &SpanLocator<'_>) -> Option<Block> {
     let finding = findings.first()?;
-    let Finding {
+    let DiffFinding {
         change, decision, ..
     } = finding;
     let line = format!(
@@ -254,7 +254,7 @@ fn change(findings: &[&Finding], locator: &Locator<'_>) -> Option<Block> {
     );
 
     let mut details = Vec::new();
-    if *decision != Decision::Allowed {
+    if *decision != FindingDecision::Allowed {
         details.extend(
             Some(facts(findings, locator).join("; "))
                 .filter(|facts| !facts.is_empty())
@@ -266,7 +266,7 @@ fn change(findings: &[&Finding], locator: &Locator<'_>) -> Option<Block> {
                 .map(|evidence| format!("    {evidence}")),
         );
     }
-    if let Decision::Accepted { by, because, until } = decision {
+    if let FindingDecision::Accepted { by, because, until } = decision {
         details.push(format!("    accepted by {by} until {until}: {because}"));
     } else if !finding.help.is_empty() {
         details.push(format!("{HELP}{}", finding.help));
@@ -297,15 +297,17 @@ fn first_names(names: impl Iterator<Item = String>) -> String {
 }
 
 /// The facts about one change, or those that several have in common.
-fn facts(findings: &[&Finding], locator: &Locator<'_>) -> Vec<String> {
+fn facts(findings: &[&DiffFinding], locator: &SpanLocator<'_>) -> Vec<String> {
     let mut facts = Vec::new();
     let Some(finding) = findings.first() else {
         return facts;
     };
 
     match locator.locate(finding).filter(|_| findings.len() == 1) {
-        Some(Location::After(span)) => facts.push(format!("{}:{}", span.path, span.start.line)),
-        Some(Location::Before(span)) => facts.push(format!(
+        Some(FindingLocation::After(span)) => {
+            facts.push(format!("{}:{}", span.path, span.start.line))
+        }
+        Some(FindingLocation::Before(span)) => facts.push(format!(
             "{}:{} in the old version",
             span.path, span.start.line
         )),
@@ -316,7 +318,7 @@ fn facts(findings: &[&Finding], locator: &Locator<'_>) -> Vec<String> {
         ("consumers", finding.change.consumer),
         ("producers", finding.change.producer),
     ] {
-        if verdict != Verdict::Compatible {
+        if verdict != CompatibilityVerdict::Compatible {
             facts.push(format!("{side}: {verdict}"));
         }
     }

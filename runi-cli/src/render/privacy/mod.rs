@@ -5,8 +5,10 @@ mod html;
 pub(crate) use html::to_html;
 
 use crate::render::text::{indent, number, table};
-use runi_lang::privacy::{Activity, Exposure, FieldOutput, PrivacyReport, Retention};
-use runi_model::contract::{Mask, Release};
+use runi_lang::privacy::{
+    DatasetRetention, FieldExposure, FieldOutput, PrivacyReport, ProcessingActivity,
+};
+use runi_model::contract::{Mask, PrivacyRelease};
 use std::fmt::Write as _;
 
 /// The title of the record.
@@ -69,7 +71,7 @@ pub(crate) fn to_text(report: &PrivacyReport) -> String {
     out
 }
 
-fn title(activity: &Activity) -> &str {
+fn title(activity: &ProcessingActivity) -> &str {
     if activity.description.is_empty() {
         &activity.name
     } else {
@@ -103,7 +105,7 @@ fn rows(report: &PrivacyReport) -> Vec<[String; 4]> {
 
 fn describe(FieldOutput { exposure, via, .. }: &FieldOutput) -> String {
     let shown = match exposure {
-        Exposure::Masked { mask } => match mask {
+        FieldExposure::Masked { mask } => match mask {
             Mask::Null | Mask::Redact => "nothing".to_owned(),
             Mask::Hash | Mask::Tokenise => "a pseudonym".to_owned(),
             Mask::Encrypt => "the encrypted value".to_owned(),
@@ -113,23 +115,23 @@ fn describe(FieldOutput { exposure, via, .. }: &FieldOutput) -> String {
             }
             Mask::Generalise { to } => format!("only the {to}"),
         },
-        Exposure::Readable { roles, .. } if !roles.is_empty() => {
+        FieldExposure::Readable { roles, .. } if !roles.is_empty() => {
             format!("the value, meant for {}", roles.join(", "))
         }
-        Exposure::Readable {
+        FieldExposure::Readable {
             classification: Some(level),
             ..
         } => format!("the value, meant for readers of `{}` data", level.as_str()),
-        Exposure::Readable { .. } => "the value".to_owned(),
-        Exposure::Released(Release {
+        FieldExposure::Readable { .. } => "the value".to_owned(),
+        FieldExposure::Released(PrivacyRelease {
             because, by, until, ..
         }) => {
             let until = until.map_or_else(String::new, |until| format!(" until {until}"));
             format!("a derived result, approved by {by}{until}: {because}")
         }
-        Exposure::Presence => "whether there is a value".to_owned(),
-        Exposure::Quarantine { raw: true } => "the value, in rejected rows".to_owned(),
-        Exposure::Quarantine { raw: false } => "nothing (rejected rows show `***`)".to_owned(),
+        FieldExposure::Presence => "whether there is a value".to_owned(),
+        FieldExposure::Quarantine { raw: true } => "the value, in rejected rows".to_owned(),
+        FieldExposure::Quarantine { raw: false } => "nothing (rejected rows show `***`)".to_owned(),
     };
 
     via.as_ref()
@@ -153,8 +155,8 @@ const SPECIAL: [&str; 12] = [
 ];
 
 /// The entries of an activity, in the order of article 30(1).
-fn facts(activity: &Activity) -> Vec<(&'static str, String)> {
-    let Activity {
+fn facts(activity: &ProcessingActivity) -> Vec<(&'static str, String)> {
+    let ProcessingActivity {
         processing,
         missing,
         path,
@@ -239,7 +241,7 @@ fn join(values: impl Iterator<Item = String>) -> String {
     }
 }
 
-fn limit(Retention { contract, days }: &Retention) -> String {
+fn limit(DatasetRetention { contract, days }: &DatasetRetention) -> String {
     match days {
         None => format!("{contract}: no limit set"),
         Some(days) if *days >= 365 && days % 365 == 0 => format!(
@@ -250,7 +252,7 @@ fn limit(Retention { contract, days }: &Retention) -> String {
     }
 }
 
-fn protection(activity: &Activity) -> String {
+fn protection(activity: &ProcessingActivity) -> String {
     let name = |mask: &&str| match *mask {
         "hash" | "tokenise" => "pseudonyms",
         "encrypt" => "encryption",

@@ -5,7 +5,7 @@ use super::{INVALID, OTHERS, SINKS, event, lines, options, quarantined, space, w
 use crate::support::{Row, Space, number};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
-use runi_engine::run::{RunOptions, Stream, StreamOptions, run};
+use runi_engine::run::{RunOptions, StreamOptions, StreamRunner, run};
 use runi_model::ir::{Pipeline, WriteMode};
 use runi_model::record::StageRecord;
 use std::sync::Arc;
@@ -116,7 +116,7 @@ fn run_as_stream(space: &Space, pipeline: &Pipeline, case: &Case) -> Option<(i64
     };
     let (mut records, mut stream) = (
         records(case).into_iter(),
-        Stream::new(pipeline, options.clone(), true),
+        StreamRunner::new(pipeline, options.clone(), true),
     );
     for &(arrivals, fault) in &case.steps {
         records
@@ -144,7 +144,7 @@ fn run_as_stream(space: &Space, pipeline: &Pipeline, case: &Case) -> Option<(i64
             );
         }
         if matches!(fault, Fault::Killed | Fault::StopsPublishing(_, true)) {
-            stream = Stream::new(pipeline, options.clone(), true);
+            stream = StreamRunner::new(pipeline, options.clone(), true);
         }
         if matches!(fault, Fault::StopsPublishing(_, true)) {
             let _ = std::fs::remove_dir_all(space.path(".runi"));

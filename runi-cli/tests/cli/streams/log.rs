@@ -3,13 +3,15 @@
 use runi_formats::open_files;
 use runi_io::StorageError;
 use runi_io::connector::Connector;
-use runi_io::rows::{Chunk, RawCell, RawRecords};
-use runi_io::sink::{DynSink, Ending, PreparedCommit, Sink, SinkSpec, TransactionalSink};
-use runi_io::source::{
-    Blob, DataFile, Decoded, InputFile, Log, LogSource, Offsets, OpenSource, Piece, ReadAt,
-    ReadOptions, Source, SourceReader, SourceSpec,
+use runi_io::rows::{RawCell, RawRecords, SourceChunk};
+use runi_io::sink::{
+    CommitOutcome, DynSink, PreparedCommit, SinkSpec, SinkWriter, TransactionalSink,
 };
-use runi_model::ir::{Compression, Location};
+use runi_io::source::{
+    Blob, DataFile, DecodedBatch, InputFile, LogConnection, LogSource, OpenSource,
+    PartitionOffsets, ReadAt, ReadOptions, Source, SourcePiece, SourceReader, SourceSpec,
+};
+use runi_model::ir::{Compression, DataLocation};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
@@ -42,8 +44,8 @@ fn failure() -> StorageError {
     StorageError::io("reach", "the server")(io::ErrorKind::ConnectionRefused.into())
 }
 
-impl Log for Topic {
-    fn offsets(&self, _: &Offsets, _: Duration) -> Result<Offsets, StorageError> {
+impl LogConnection for Topic {
+    fn offsets(&self, _: &PartitionOffsets, _: Duration) -> Result<PartitionOffsets, StorageError> {
         if self.is_down.load(Relaxed) {
             return Err(failure());
         }
@@ -59,7 +61,7 @@ impl Log for Topic {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
-        offsets: &Offsets,
+        offsets: &PartitionOffsets,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
         let partitions = self.partitions.lock().unwrap();
@@ -99,23 +101,23 @@ impl Source for Topic {
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
-        Log::read(
+        LogConnection::read(
             self,
             spec,
-            &self.offsets(&Offsets::new(), Duration::ZERO)?,
+            &self.offsets(&PartitionOffsets::new(), Duration::ZERO)?,
             options,
         )
     }
 }
 
 impl LogSource for Topic {
-    fn open_log(&self, _: &SourceSpec<'_>) -> Result<Arc<dyn Log>, StorageError> {
+    fn open_log(&self, _: &SourceSpec<'_>) -> Result<Arc<dyn LogConnection>, StorageError> {
         Ok(Arc::new(self.clone()))
     }
 }
 
 impl Topic {
-    pub fn connector(&self, name: &'static str, handles: fn(&Location) -> bool) -> Connector {
+    pub fn connector(&self, name: &'static str, handles: fn(&DataLocation) -> bool) -> Connector {
         Connector::new(name, handles)
             .with_source(Arc::new(self.clone()))
             .with_log(Arc::new(self.clone()))
@@ -149,11 +151,11 @@ impl ReadAt for Text {
 struct WithOffsets<T>(T);
 
 impl SourceReader for WithOffsets<Box<dyn SourceReader>> {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         Ok(self
             .0
             .next()?
-            .map(|piece| Box::new(WithOffsets(piece)) as Box<dyn Piece>))
+            .map(|piece| Box::new(WithOffsets(piece)) as Box<dyn SourcePiece>))
     }
 
     fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
@@ -169,19 +171,19 @@ impl SourceReader for WithOffsets<Box<dyn SourceReader>> {
     }
 }
 
-impl Piece for WithOffsets<Box<dyn Piece>> {
+impl SourcePiece for WithOffsets<Box<dyn SourcePiece>> {
     fn seq(&self) -> u64 {
         self.0.seq()
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
+    fn next_batch(&mut self) -> Result<Option<DecodedBatch>, StorageError> {
         let mut decoded = self.0.next_batch()?;
         if let Some(origin) = decoded
             .as_mut()
             .and_then(|decoded| decoded.rows.origin.as_mut())
         {
             let inner = Arc::clone(&origin.chunk);
-            origin.chunk = Arc::new(Chunk {
+            origin.chunk = Arc::new(SourceChunk {
                 source: inner.source.clone(),
                 file: inner.file.clone(),
                 raw: Box::new(WithOffsets(inner)),
@@ -191,7 +193,7 @@ impl Piece for WithOffsets<Box<dyn Piece>> {
     }
 }
 
-impl RawRecords for WithOffsets<Arc<Chunk>> {
+impl RawRecords for WithOffsets<Arc<SourceChunk>> {
     fn cells(&self, row: usize) -> Vec<RawCell> {
         self.0.raw.cells(row)
     }
@@ -223,11 +225,11 @@ pub struct DiskSink(pub Arc<Disk>, pub Arc<DynSink>);
 impl TransactionalSink for DiskSink {
     type Prepared = PreparedCommit;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
         self.1.begin(spec)
     }
 
-    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
         let commit = |plan| {
             self.0
                 .0

@@ -52,7 +52,7 @@ fn check(cases: Vec<(&str, Vec<String>)>) {
         let errors: Vec<_> = report
             .diagnostics
             .iter()
-            .filter(|found| found.is_error() && found.place.path == path)
+            .filter(|found| found.is_error() && found.span.path == path)
             .collect();
         assert!(
             errors.is_empty() == code.is_empty() && errors.iter().all(|error| error.code == *code),

@@ -4,7 +4,7 @@ use super::commands::arrive;
 use super::log::Topic;
 use super::{EVENT, SINKS, event, options, quarantined, space, with_logs};
 use crate::support::number;
-use runi_engine::run::Stream;
+use runi_engine::run::StreamRunner;
 use std::time::Duration;
 
 const TABLE: &str = r#"@sink(type=delta, path="out/table", mode=append)"#;
@@ -62,7 +62,7 @@ fn a_batch_is_not_replaced_if_its_files_are_gone() {
 fn a_first_batch_is_not_replaced_after_the_log_has_deleted_it() {
     let (space, topic) = (space(&[TABLE]), Topic::default());
     let step = || {
-        Stream::new(
+        StreamRunner::new(
             &with_logs(&space),
             options(&space, &topic, &Topic::default()),
             false,
@@ -171,11 +171,11 @@ fn a_batch_whose_rows_all_wait_is_not_stale() {
 fn a_table_gets_checkpoints_and_loses_old_positions() {
     let (space, topic) = (space(&[TABLE]), Topic::default());
     let pipeline = with_logs(&space);
-    let mut stream = Stream::new(&pipeline, options(&space, &topic, &Topic::default()), true);
+    let mut stream = StreamRunner::new(&pipeline, options(&space, &topic, &Topic::default()), true);
     for id in 0..22 {
         // It also deletes those of the process before.
         if id == 10 || id == 21 {
-            stream = Stream::new(&pipeline, options(&space, &topic, &Topic::default()), true);
+            stream = StreamRunner::new(&pipeline, options(&space, &topic, &Topic::default()), true);
         }
         topic.add(0, [event(id, "ann", id, 1)]);
         assert!(

@@ -5,7 +5,7 @@ use super::{EVENT, event, options, space, with_logs};
 use crate::support::{Space, number};
 use arrow::array::Array;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
-use runi_engine::run::{RunOptions, Stream};
+use runi_engine::run::{RunOptions, StreamRunner};
 use std::fs::File;
 use std::time::{Duration, SystemTime};
 
@@ -56,11 +56,11 @@ fn age_log(space: &Space, table: &str, hours: u64) {
 
 fn often(space: &Space, topic: &Topic) -> RunOptions {
     let mut options = options(space, topic, &Topic::default());
-    options.stream.upkeep_batches = 10;
+    options.stream.maintenance_interval = 10;
     options
 }
 
-fn step(stream: &mut Stream<'_>, topic: &Topic, id: u64, key: u64) {
+fn step(stream: &mut StreamRunner<'_>, topic: &Topic, id: u64, key: u64) {
     topic.add(0, [event(id, &format!("user {key}"), id, 1)]);
     assert!(
         stream
@@ -104,7 +104,7 @@ fn old_versions_are_deleted_with_the_files_that_only_they_need() {
                 .iter()
                 .for_each(|table| age_log(&space, table, 25));
         }
-        let mut stream = Stream::new(&pipeline, often(&space, &topic), false);
+        let mut stream = StreamRunner::new(&pipeline, often(&space, &topic), false);
         step(
             &mut stream,
             &topic,
@@ -167,7 +167,7 @@ fn old_versions_are_deleted_with_the_files_that_only_they_need() {
 fn a_stream_goes_on_while_its_files_are_combined() {
     let (space, topic) = (space(&[ADDED]), Topic::default());
     let pipeline = with_logs(&space);
-    let mut stream = Stream::new(&pipeline, often(&space, &topic), true);
+    let mut stream = StreamRunner::new(&pipeline, often(&space, &topic), true);
     let mut batches = 0;
     // If the thread is not ready, the commit comes 10 batches later.
     while !space.exists(&entry("out/added", batches)) {
@@ -193,7 +193,7 @@ fn a_stream_goes_on_while_its_files_are_combined() {
 fn the_end_of_a_long_log_is_found_and_a_gap_in_it_is_an_error() {
     let (space, topic) = (space(&[ADDED]), Topic::default());
     let pipeline = with_logs(&space);
-    let start = || Stream::new(&pipeline, options(&space, &topic, &Topic::default()), true);
+    let start = || StreamRunner::new(&pipeline, options(&space, &topic, &Topic::default()), true);
     let other = |versions: std::ops::Range<u64>| {
         versions
             .for_each(|version| space.write(&entry("out/added", version), "{\"commitInfo\":{}}\n"))
@@ -284,7 +284,7 @@ fn another_scenario_can_replace_its_rows_after_the_stream_has_combined_them() {
     load("id = 100");
     (0..10).for_each(|id| {
         step(
-            &mut Stream::new(&pipeline, often(&space, &topic), false),
+            &mut StreamRunner::new(&pipeline, often(&space, &topic), false),
             &topic,
             id,
             id,

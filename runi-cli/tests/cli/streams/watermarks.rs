@@ -4,8 +4,8 @@ use super::log::Topic;
 use super::{COUNT, SINKS, counts, event, lines, options, pipeline, quarantined, space, with_logs};
 use crate::support::Space;
 use runi_connectors::file_connectors;
-use runi_engine::run::{RunOptions, RunOutcome, Stream, follow, run};
-use runi_io::Blame;
+use runi_engine::run::{RunOptions, RunOutcome, StreamRunner, follow, run};
+use runi_io::ErrorCategory;
 use runi_model::ir::Pipeline;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -27,7 +27,7 @@ fn at(seconds: &[u64]) -> Vec<String> {
         .collect()
 }
 
-fn step(stream: &mut Stream<'_>) -> Option<RunOutcome> {
+fn step(stream: &mut StreamRunner<'_>) -> Option<RunOutcome> {
     stream.step(Duration::ZERO, &mut |_| {})
 }
 
@@ -137,7 +137,7 @@ fn rows_beyond_the_memory_wait_on_the_disk() {
     options.stream.cache_bytes = 0;
     let invalid = event(3, "ann", 3, 1).replace(r#""amount":1"#, r#""amount":"one""#);
     topic.add(0, [at(&[1, 2]), vec![invalid.clone()]].concat());
-    let mut stream = Stream::new(&pipeline, options, true);
+    let mut stream = StreamRunner::new(&pipeline, options, true);
     assert!(step(&mut stream).is_none());
     topic.add(0, at(&[61]));
     topic.partitions.lock().unwrap().get_mut(&0).unwrap().0 = 3;
@@ -206,7 +206,7 @@ fn the_disk_limits_the_rows_that_wait_but_not_those_that_have_left() {
             0,
             (0..48).map(|id| event(id, &name(id), id * seconds_apart, 1)),
         );
-        let mut stream = Stream::new(&pipeline, options, false);
+        let mut stream = StreamRunner::new(&pipeline, options, false);
         let error = (0..12).find_map(|_| {
             stream
                 .step(Duration::ZERO, &mut |options| {
@@ -227,7 +227,7 @@ fn of_two_runners_only_one_commits() {
         let (space, topic) = (space(&[sink]), Topic::default());
         let (pipeline, options) = (with_logs(&space), options(&space, &topic, &topic));
         let [mut first, mut second] =
-            [(); 2].map(|()| Stream::new(&pipeline, options.clone(), true));
+            [(); 2].map(|()| StreamRunner::new(&pipeline, options.clone(), true));
         assert!(step(&mut first).is_none() && step(&mut second).is_none());
         topic.add(0, at(&[1, 2]));
         assert_eq!(step(&mut first).unwrap().record.rows_written(), 2);
@@ -249,13 +249,13 @@ fn following_goes_on_when_the_log_is_back() {
     topic.add(0, at(&[1, 2, 61]));
     topic.is_down.store(true, Relaxed);
     let mut seen = Vec::new();
-    let blame = follow(&pipeline, &options, &mut |outcome, wait| {
+    let category = follow(&pipeline, &options, &mut |outcome, wait| {
         topic.is_down.store(false, Relaxed);
         options.interrupt.store(wait.is_none(), Relaxed);
-        seen.push(outcome.error.map(|error| error.blame()));
+        seen.push(outcome.error.map(|error| error.category()));
     });
     assert_eq!(
-        (blame, seen, counts(&space)),
-        (None, vec![Some(Blame::Environment), None], vec![2])
+        (category, seen, counts(&space)),
+        (None, vec![Some(ErrorCategory::Environment), None], vec![2])
     );
 }

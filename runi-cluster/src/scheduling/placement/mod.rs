@@ -7,7 +7,7 @@ mod tests;
 
 use crate::store::runs::reserved;
 use runi_api::v1::{Priority, Resources, Run};
-use runi_lang::workspace::herd::{Herd, Quotas};
+use runi_lang::workspace::herd::{Herd, HerdQuotas};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -71,7 +71,7 @@ pub(crate) struct AgentNode {
 /// A herd's placement constraints and current usage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct HerdShare {
-    quotas: Quotas,
+    quotas: HerdQuotas,
     labels: BTreeMap<String, String>,
     tolerates: BTreeSet<String>,
     is_strict: bool,

@@ -7,9 +7,9 @@ use crate::deploy::deployment::{DeployedScenario, Deployment};
 use crate::scheduling::backfill::{MAX_RUNS, overlap, text};
 use crate::scheduling::runs::{add_event, change, new_run};
 use runi_api::v1::{Run, run};
-use runi_model::graph::Graph;
+use runi_model::graph::ScenarioGraph;
 use runi_model::interval::Interval;
-use runi_model::schedule::{Overlap, Trigger};
+use runi_model::schedule::{OverlapPolicy, ScheduleTrigger};
 use std::collections::BTreeMap;
 
 /// Runs of one deployment, by scenario.
@@ -118,13 +118,13 @@ pub(super) fn advance(
             },
             // A change must fit into a message between servers. The next call continues here.
             _ if changes.runs.len() >= MAX_RUNS => ScheduleDecision::default(),
-            Trigger::Cron { .. } => state.by_clock(
+            ScheduleTrigger::Cron { .. } => state.by_clock(
                 schedule,
                 busy,
                 behind.map(|(time, writer)| (time, reader.named(writer))),
                 now,
             ),
-            Trigger::Inputs => state.by_inputs(schedule, &reader, busy, now),
+            ScheduleTrigger::Inputs => state.by_inputs(schedule, &reader, busy, now),
         };
 
         // All herds share the queue. A single run still starts, so that one scenario that catches
@@ -174,7 +174,7 @@ fn lagging_upstream<'d>(
 /// Classifies the active runs of a scenario by whether its schedule may replace them.
 fn activity(
     deployed: &DeployedScenario,
-    policy: Overlap,
+    policy: OverlapPolicy,
     runs: &[Run],
     now: i64,
 ) -> ScenarioActivity {
@@ -189,7 +189,7 @@ fn activity(
 
     match runs {
         [] => ScenarioActivity::No,
-        own if policy == Overlap::Cancel && !own.iter().all(is_replaced) => {
+        own if policy == OverlapPolicy::Cancel && !own.iter().all(is_replaced) => {
             ScenarioActivity::Irreplaceable
         }
         own if own.iter().all(|run| run.due.is_some()) => ScenarioActivity::Schedule,
@@ -248,7 +248,7 @@ fn create_runs(
         if deployed
             .schedule
             .as_ref()
-            .is_some_and(|schedule| schedule.trigger == Trigger::Inputs)
+            .is_some_and(|schedule| schedule.trigger == ScheduleTrigger::Inputs)
         {
             // The interval may be done, but with the earlier inputs.
             run.again = interval.is_some();
@@ -280,7 +280,7 @@ fn writers_first(deployment: &Deployment) -> Vec<&String> {
             .filter_map(|name| names.binary_search(&name).ok())
             .collect()
     });
-    match Graph::from_upstream(writers.collect()).order(&(0..names.len()).collect()) {
+    match ScenarioGraph::from_upstream(writers.collect()).order(&(0..names.len()).collect()) {
         Ok(order) => order
             .into_iter()
             .filter_map(|at| names.get(at).copied())

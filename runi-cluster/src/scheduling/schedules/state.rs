@@ -6,7 +6,7 @@ use crate::scheduling::backfill::{MAX_RUNS, between, text};
 use runi_api::v1::Run;
 use runi_model::interval::{Interval, IntervalUnit};
 use runi_model::scalar::Duration;
-use runi_model::schedule::{Overlap, Schedule, Times, Trigger};
+use runi_model::schedule::{CronTimes, OverlapPolicy, Schedule, ScheduleTrigger};
 use serde::{Deserialize, Serialize};
 
 /// A clock that is set back by more than this was wrong before. Otherwise, a wrong year would
@@ -19,7 +19,7 @@ const GRACE: i64 = 60;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ScheduleState {
     /// What the rest was computed for.
-    trigger: Trigger,
+    trigger: ScheduleTrigger,
     unit: Option<IntervalUnit>,
     pub paused_by: Option<String>,
     /// No time until this one is due any more.
@@ -103,7 +103,7 @@ impl ScheduleState {
         }
         let new = Self::new(schedule, unit, now);
         // The intervals since the last time of the earlier pattern must not be lost.
-        let covered = if self.unit == unit && self.trigger != Trigger::Inputs {
+        let covered = if self.unit == unit && self.trigger != ScheduleTrigger::Inputs {
             self.covered
         } else {
             now
@@ -194,7 +194,7 @@ impl ScheduleState {
             return decision;
         };
         if busy == ScenarioActivity::Irreplaceable
-            || busy == ScenarioActivity::Schedule && schedule.overlap == Overlap::Wait
+            || busy == ScenarioActivity::Schedule && schedule.overlap == OverlapPolicy::Wait
         {
             WAITS_FOR_ITSELF.clone_into(&mut self.waits);
             return decision;
@@ -235,7 +235,9 @@ impl ScheduleState {
             self.covered = self.covered.max(missed);
         }
 
-        if due >= oldest && busy == ScenarioActivity::Schedule && schedule.overlap == Overlap::Skip
+        if due >= oldest
+            && busy == ScenarioActivity::Schedule
+            && schedule.overlap == OverlapPolicy::Skip
         {
             decision.skipped.push(format!(
                 "was due at {}, but the run before had not ended",
@@ -259,7 +261,7 @@ impl ScheduleState {
         decision
     }
 
-    fn pass(&mut self, times: &Times, time: i64) {
+    fn pass(&mut self, times: &CronTimes, time: i64) {
         (self.handled, self.covered, self.next) = (time, time, times.after(time));
     }
 

@@ -10,7 +10,7 @@ use crate::deploy::deployment::Deployment;
 use crate::store::runs::has_ended;
 use runi_api::v1::{Run, run};
 use runi_model::interval::Interval;
-use runi_model::schedule::{Schedule, Trigger};
+use runi_model::schedule::{Schedule, ScheduleTrigger};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -23,14 +23,14 @@ fn at(time: &str) -> i64 {
 }
 
 fn cron(pattern: &str, zone: &str) -> Schedule {
-    Schedule::new(Trigger::Cron {
+    Schedule::new(ScheduleTrigger::Cron {
         pattern: pattern.to_owned(),
         zone: zone.to_owned(),
     })
 }
 
 fn follower() -> Schedule {
-    Schedule::new(Trigger::Inputs)
+    Schedule::new(ScheduleTrigger::Inputs)
 }
 
 /// The name, the schedule, the unit of its intervals if it has any, and the scenarios that it reads.
@@ -40,7 +40,7 @@ fn deployment(scenarios: &[Scenario<'_>]) -> Deployment {
     let deployed = |(name, schedule, unit, after): &Scenario<'_>| {
         let follows: BTreeMap<_, _> = after
             .iter()
-            .filter(|_| schedule.trigger == Trigger::Inputs)
+            .filter(|_| schedule.trigger == ScheduleTrigger::Inputs)
             .map(|writer| (writer, ["out"]))
             .collect();
         let interval = Some(unit).filter(|unit| !unit.is_empty());

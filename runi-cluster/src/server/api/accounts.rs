@@ -9,13 +9,13 @@ use crate::server::cluster::Cluster;
 use runi_api::{audience, v1 as api};
 use runi_http::oidc::is_secure;
 use runi_lang::workspace::Permission;
-use runi_lang::workspace::manifest::Identity;
+use runi_lang::workspace::manifest::KeylessIdentity;
 use runi_sbom::PublicKey;
 use tonic::{Request, Response, Status};
 
 /// Issuers from which anyone can obtain a token for any audience.
 const PUBLIC_ISSUERS: [&str; 3] = [
-    Identity::GITHUB,
+    KeylessIdentity::GITHUB,
     "https://gitlab.com",
     "https://accounts.google.com",
 ];

@@ -8,7 +8,7 @@ use deltalake_core::{DeltaResult, DeltaTable, DeltaTableBuilder, DeltaTableError
 use long_log::LocalStore;
 use object_store::ObjectStoreExt;
 use object_store::prefix::PrefixStore;
-use runi_io::path::address;
+use runi_io::path::remote_address;
 use runi_model::error::with_causes;
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) fn url(table: &Path) -> DeltaResult<Url> {
             "a Delta table cannot have `{escape}` in its path; use another name"
         )));
     }
-    let Some(address) = address(table) else {
+    let Some(address) = remote_address(table) else {
         return Url::from_directory_path(table)
             .map_err(|()| failed("it is not absolute".to_owned()));
     };
@@ -83,7 +83,7 @@ pub(crate) fn unloaded(table: &Path) -> DeltaResult<DeltaTable> {
 
 fn open(table: &Path, last: Option<u64>) -> DeltaResult<DeltaTable> {
     let url = url(table)?;
-    match address(table) {
+    match remote_address(table) {
         Some(address) => connect(address, &url),
         None => DeltaTableBuilder::from_url(url.clone())?
             .with_storage_backend(Arc::new(LocalStore::until(last)), url)

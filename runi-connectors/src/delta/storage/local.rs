@@ -1,8 +1,8 @@
 //! Tables on the local disk. A commit is a hard link, so that two writers cannot make the same one.
 
-use super::{EntryId, Placed, Storage, not_empty};
+use super::{EntryId, FilePlacement, TableStorage, not_empty};
 use crate::delta::data_file::file_id;
-use runi_io::connector::NOTES;
+use runi_io::connector::SINK_STATE_DIRECTORY;
 use runi_io::path::{FileId, sync_directory, sync_parent};
 use runi_io::source::DataFile;
 use runi_io::temp::{self, DIRECTORY};
@@ -13,9 +13,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug)]
-pub(super) struct Directory<'a>(pub(super) &'a Path);
+pub(super) struct LocalTableStorage<'a>(pub(super) &'a Path);
 
-impl Directory<'_> {
+impl LocalTableStorage<'_> {
     fn log(&self) -> PathBuf {
         self.0.join("_delta_log")
     }
@@ -29,14 +29,16 @@ fn is_empty(directory: &Path) -> bool {
     std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none())
 }
 
-impl Storage for Directory<'_> {
+impl TableStorage for LocalTableStorage<'_> {
     fn check_empty(&self) -> Result<(), StorageError> {
         for entry in std::fs::read_dir(self.0).map_err(StorageError::io("read", self.0))? {
             let name = entry.map_err(StorageError::io("read", self.0))?.file_name();
             let name = name.to_string_lossy();
             // A first run creates an empty log, and then moves its files here. It may have been killed before its commit.
             let is_own = name == "_delta_log" || file_id(&name).is_some() || name.contains('=');
-            let ignored = name == DIRECTORY || name == NOTES || is_own && is_empty(&self.log());
+            let ignored = name == DIRECTORY
+                || name == SINK_STATE_DIRECTORY
+                || is_own && is_empty(&self.log());
             if !ignored {
                 return Err(not_empty(self.0, &name));
             }
@@ -56,7 +58,7 @@ impl Storage for Directory<'_> {
         std::fs::create_dir_all(self.log()).map_err(StorageError::io("create", self.log()))
     }
 
-    fn prepare(&self, entry: &Path, _: &[Placed]) -> Result<(), StorageError> {
+    fn prepare(&self, entry: &Path, _: &[FilePlacement]) -> Result<(), StorageError> {
         self.create_log()?;
         #[cfg(unix)]
         crate::local::permissions::check_create(entry, &self.log())?;
@@ -71,7 +73,7 @@ impl Storage for Directory<'_> {
         Ok(self.0.join(name).exists())
     }
 
-    fn place(&self, files: &[Placed]) -> Result<bool, StorageError> {
+    fn place(&self, files: &[FilePlacement]) -> Result<bool, StorageError> {
         for (staged, name) in files {
             let data_file = self.0.join(name);
             let directory = data_file.parent().unwrap_or(&data_file);
@@ -87,7 +89,7 @@ impl Storage for Directory<'_> {
         Ok(true)
     }
 
-    fn withdraw(&self, files: &[Placed]) -> Result<(), StorageError> {
+    fn withdraw(&self, files: &[FilePlacement]) -> Result<(), StorageError> {
         for (staged, name) in files {
             if_found(std::fs::rename(self.0.join(name), staged))
                 .map_err(StorageError::io("rename", staged))?;
@@ -95,7 +97,12 @@ impl Storage for Directory<'_> {
         Ok(())
     }
 
-    fn commit(&self, version: u64, entry: &Path, files: &[Placed]) -> Result<bool, StorageError> {
+    fn commit(
+        &self,
+        version: u64,
+        entry: &Path,
+        files: &[FilePlacement],
+    ) -> Result<bool, StorageError> {
         let mut directories: BTreeSet<PathBuf> = BTreeSet::from([self.0.to_owned()]);
         for (_, name) in files {
             directories.extend(

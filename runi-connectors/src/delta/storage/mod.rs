@@ -12,7 +12,7 @@ use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 
 /// A staged file on the local disk, and its name in the table.
-pub(crate) type Placed = (PathBuf, String);
+pub(crate) type FilePlacement = (PathBuf, String);
 
 /// Distinguishes an entry of the log from others with the same version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub(super) enum EntryId {
 }
 
 /// Every method can be called again after an error, also by another process.
-pub(super) trait Storage: Debug + Send + Sync {
+pub(super) trait TableStorage: Debug + Send + Sync {
     /// Rejects a place with files that is not a table. Maintenance of the table, such as a vacuum, would delete these files.
     fn check_empty(&self) -> Result<(), StorageError>;
 
@@ -38,7 +38,7 @@ pub(super) trait Storage: Debug + Send + Sync {
     fn create_log(&self) -> Result<(), StorageError>;
 
     /// Does now whatever could prevent the commit later. Readers see no change.
-    fn prepare(&self, entry: &Path, files: &[Placed]) -> Result<(), StorageError>;
+    fn prepare(&self, entry: &Path, files: &[FilePlacement]) -> Result<(), StorageError>;
 
     /// A data file with this number of bytes.
     fn open(&self, name: &str, bytes: u64) -> Result<DataFile, StorageError>;
@@ -47,13 +47,18 @@ pub(super) trait Storage: Debug + Send + Sync {
     fn has(&self, name: &str) -> Result<bool, StorageError>;
 
     /// Puts staged files into the table. Readers ignore them until a commit. Returns false if one of them is lost.
-    fn place(&self, files: &[Placed]) -> Result<bool, StorageError>;
+    fn place(&self, files: &[FilePlacement]) -> Result<bool, StorageError>;
 
     /// Takes the files out of a table that has not accepted them.
-    fn withdraw(&self, files: &[Placed]) -> Result<(), StorageError>;
+    fn withdraw(&self, files: &[FilePlacement]) -> Result<(), StorageError>;
 
     /// Creates an entry of the log from a staged file. Returns false if it exists already. All `files` are durable before.
-    fn commit(&self, version: u64, entry: &Path, files: &[Placed]) -> Result<bool, StorageError>;
+    fn commit(
+        &self,
+        version: u64,
+        entry: &Path,
+        files: &[FilePlacement],
+    ) -> Result<bool, StorageError>;
 
     /// Makes a commit durable.
     fn sync(&self, version: u64) -> Result<(), StorageError>;
@@ -62,10 +67,10 @@ pub(super) trait Storage: Debug + Send + Sync {
     fn remove_parts(&self, version: u64) -> Result<(), StorageError>;
 }
 
-pub(super) fn storage(table: &Path) -> Box<dyn Storage + '_> {
-    match runi_io::path::address(table) {
-        Some(address) => Box::new(object::Prefix(address)),
-        None => Box::new(local::Directory(table)),
+pub(super) fn storage(table: &Path) -> Box<dyn TableStorage + '_> {
+    match runi_io::path::remote_address(table) {
+        Some(address) => Box::new(object::ObjectTableStorage(address)),
+        None => Box::new(local::LocalTableStorage(table)),
     }
 }
 
@@ -73,7 +78,7 @@ pub(super) fn storage(table: &Path) -> Box<dyn Storage + '_> {
 ///
 /// # Errors
 /// When the store cannot delete them.
-pub(crate) fn withdraw(table: &Path, files: &[Placed]) -> Result<(), StorageError> {
+pub(crate) fn withdraw(table: &Path, files: &[FilePlacement]) -> Result<(), StorageError> {
     storage(table).withdraw(files)
 }
 
@@ -90,7 +95,7 @@ fn not_empty(table: &Path, name: &str) -> StorageError {
 #[derive(Debug)]
 pub(super) struct UploadedFiles {
     pub(super) table: PathBuf,
-    pub(super) files: Vec<Placed>,
+    pub(super) files: Vec<FilePlacement>,
 }
 
 impl StagedUploads for UploadedFiles {

@@ -1,6 +1,6 @@
 //! Tables in an object store. A commit is a conditional request: the store refuses it if the entry exists already.
 
-use super::{EntryId, Placed, Storage, not_empty};
+use super::{EntryId, FilePlacement, TableStorage, not_empty};
 use crate::delta::data_file::file_id;
 use crate::delta::log::entry_name;
 use crate::object::{store, table_file, upload, wait};
@@ -8,7 +8,7 @@ use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path as ObjectPath;
 use object_store::{Attributes, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 use rayon::prelude::*;
-use runi_io::connector::NOTES;
+use runi_io::connector::SINK_STATE_DIRECTORY;
 use runi_io::source::DataFile;
 use runi_io::{StorageError, if_found};
 use std::future::ready;
@@ -21,13 +21,13 @@ const AT_ONCE: usize = 8;
 
 /// The address of the table.
 #[derive(Debug)]
-pub(super) struct Prefix<'a>(pub(super) &'a str);
+pub(super) struct ObjectTableStorage<'a>(pub(super) &'a str);
 
-impl Prefix<'_> {
+impl ObjectTableStorage<'_> {
     fn object(&self, name: &str) -> Result<(Arc<dyn ObjectStore>, ObjectPath), StorageError> {
         let (store, table) = store(self.0)?;
         // The names of partitions are encoded already.
-        let path = ObjectPath::parse(format!("{table}/{name}")).map_err(StorageError::engine(
+        let path = ObjectPath::parse(format!("{table}/{name}")).map_err(StorageError::context(
             format!("cannot use `{name}` in a table"),
         ))?;
         Ok((store, path))
@@ -40,7 +40,7 @@ impl Prefix<'_> {
             .map_err(StorageError::io("read", self.0))
     }
 
-    fn upload(&self, files: &[Placed]) -> Result<(), StorageError> {
+    fn upload(&self, files: &[FilePlacement]) -> Result<(), StorageError> {
         let mut requests = Vec::new();
         for (staged, name) in files {
             let (staged, (store, path)) = (staged.clone(), self.object(name)?);
@@ -66,7 +66,7 @@ impl Prefix<'_> {
     }
 }
 
-impl Storage for Prefix<'_> {
+impl TableStorage for ObjectTableStorage<'_> {
     fn check_empty(&self) -> Result<(), StorageError> {
         let (store, table) = store(self.0)?;
         let prefix = table.clone();
@@ -80,8 +80,9 @@ impl Storage for Prefix<'_> {
         };
 
         // A first run uploads its files before it decides to publish, and may have been killed then.
-        let is_foreign =
-            |name: &String| ready(file_id(name).is_none() && name.split('/').next() != Some(NOTES));
+        let is_foreign = |name: &String| {
+            ready(file_id(name).is_none() && name.split('/').next() != Some(SINK_STATE_DIRECTORY))
+        };
         let first = wait(async move {
             store
                 .list(Some(&prefix))
@@ -117,7 +118,7 @@ impl Storage for Prefix<'_> {
     }
 
     /// An upload can take long, and fail.
-    fn prepare(&self, _: &Path, files: &[Placed]) -> Result<(), StorageError> {
+    fn prepare(&self, _: &Path, files: &[FilePlacement]) -> Result<(), StorageError> {
         self.upload(files)
     }
 
@@ -129,8 +130,8 @@ impl Storage for Prefix<'_> {
         Ok(self.head(name)?.is_some())
     }
 
-    /// Only uploads what somebody has deleted since [`Storage::prepare`].
-    fn place(&self, files: &[Placed]) -> Result<bool, StorageError> {
+    /// Only uploads what somebody has deleted since [`TableStorage::prepare`].
+    fn place(&self, files: &[FilePlacement]) -> Result<bool, StorageError> {
         let mut missing = Vec::new();
         for (file, is_there) in files.iter().zip(
             files
@@ -146,7 +147,7 @@ impl Storage for Prefix<'_> {
         self.upload(&missing).map(|()| true)
     }
 
-    fn withdraw(&self, files: &[Placed]) -> Result<(), StorageError> {
+    fn withdraw(&self, files: &[FilePlacement]) -> Result<(), StorageError> {
         for (_, name) in files {
             let (store, path) = self.object(name)?;
             if_found(wait(async move { store.delete(&path).await }))
@@ -155,7 +156,12 @@ impl Storage for Prefix<'_> {
         Ok(())
     }
 
-    fn commit(&self, version: u64, entry: &Path, _: &[Placed]) -> Result<bool, StorageError> {
+    fn commit(
+        &self,
+        version: u64,
+        entry: &Path,
+        _: &[FilePlacement],
+    ) -> Result<bool, StorageError> {
         let Some(text) = if_found(std::fs::read(entry)).map_err(StorageError::io("read", entry))?
         else {
             return Ok(false);

@@ -2,8 +2,8 @@
 //!
 //! `apache-avro` parses the schemas. Its decoder trusts a message too much: it reads a missing value as null, and has no limit for the depth.
 
-use super::{MAX_VALUE, Poison, WriterSchemaError, text};
-use crate::kafka::registry::Registered;
+use super::{MAX_VALUE, PoisonMessage, WriterSchemaError, text};
+use crate::kafka::registry::RegisteredSchema;
 use apache_avro::Schema;
 use apache_avro::schema::{InnerDecimalSchema, Names, ResolvedSchema, UuidSchema};
 use runi_formats::typed::guarded;
@@ -19,13 +19,13 @@ const MAX_GROWTH: usize = 1024;
 const STACK_PER_SCHEMA: usize = 4 << 20;
 
 #[derive(Debug)]
-pub(crate) struct Reader {
+pub(crate) struct AvroDecoder {
     schema: Schema,
     names: Names,
 }
 
-impl Reader {
-    pub(super) fn new(registered: &Registered) -> Result<Self, WriterSchemaError> {
+impl AvroDecoder {
+    pub(super) fn new(registered: &RegisteredSchema) -> Result<Self, WriterSchemaError> {
         let parse = || {
             Ok(stacker::grow(
                 (1 + registered.references.len()) * STACK_PER_SCHEMA,
@@ -35,7 +35,7 @@ impl Reader {
         guarded("", "", parse).unwrap_or(Err(WriterSchemaError::ParserPanicked))
     }
 
-    fn parse(registered: &Registered) -> Result<Self, WriterSchemaError> {
+    fn parse(registered: &RegisteredSchema) -> Result<Self, WriterSchemaError> {
         let references: Vec<String> = registered
             .references
             .iter()
@@ -52,10 +52,10 @@ impl Reader {
         Ok(Self { schema, names })
     }
 
-    pub(super) fn to_json(&self, body: &[u8], out: &mut Vec<u8>) -> Result<(), Poison> {
+    pub(super) fn to_json(&self, body: &[u8], out: &mut Vec<u8>) -> Result<(), PoisonMessage> {
         // Fields of the type `null` need no bytes, so even an empty message gets some room.
         let limit = out.len() + (body.len() + 64).saturating_mul(MAX_GROWTH).min(MAX_VALUE);
-        let mut input = Input {
+        let mut input = AvroInput {
             rest: body,
             names: &self.names,
             limit,
@@ -87,9 +87,9 @@ fn for_writers(text: &str) -> Result<String, WriterSchemaError> {
     Ok(schema.to_string())
 }
 
-type Read<T> = Result<T, &'static str>;
+type AvroResult<T> = Result<T, &'static str>;
 
-struct Input<'a> {
+struct AvroInput<'a> {
     rest: &'a [u8],
     names: &'a Names,
     out: &'a mut Vec<u8>,
@@ -97,16 +97,16 @@ struct Input<'a> {
     limit: usize,
 }
 
-impl<'a> Input<'a> {
-    fn take(&mut self, length: usize) -> Read<&'a [u8]> {
+impl<'a> AvroInput<'a> {
+    fn take(&mut self, length: usize) -> AvroResult<&'a [u8]> {
         self.rest.split_off(..length).ok_or("it ends too early")
     }
 
-    fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
+    fn array<const N: usize>(&mut self) -> AvroResult<[u8; N]> {
         self.take(N)?.try_into().map_err(|_| "it ends too early")
     }
 
-    fn long(&mut self) -> Read<i64> {
+    fn long(&mut self) -> AvroResult<i64> {
         let mut zigzag = 0_u64;
         for shift in (0..64).step_by(7) {
             let [byte] = self.array()?;
@@ -118,16 +118,16 @@ impl<'a> Input<'a> {
         Err("a number is too long")
     }
 
-    fn index(&mut self) -> Read<usize> {
+    fn index(&mut self) -> AvroResult<usize> {
         usize::try_from(self.long()?).map_err(|_| "a length or an index is negative")
     }
 
-    fn bytes(&mut self) -> Read<&'a [u8]> {
+    fn bytes(&mut self) -> AvroResult<&'a [u8]> {
         let length = self.index()?;
         self.take(length)
     }
 
-    fn string(&mut self) -> Read<&'a str> {
+    fn string(&mut self) -> AvroResult<&'a str> {
         str::from_utf8(self.bytes()?).map_err(|_| "a text is not UTF-8")
     }
 
@@ -135,8 +135,8 @@ impl<'a> Input<'a> {
     fn blocks(
         &mut self,
         [open, close]: [u8; 2],
-        mut item: impl FnMut(&mut Self) -> Read<()>,
-    ) -> Read<()> {
+        mut item: impl FnMut(&mut Self) -> AvroResult<()>,
+    ) -> AvroResult<()> {
         self.out.push(open);
         loop {
             let count = self.long()?;
@@ -152,7 +152,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    fn value(&mut self, schema: &'a Schema, depth: u32) -> Read<()> {
+    fn value(&mut self, schema: &'a Schema, depth: u32) -> AvroResult<()> {
         if depth > MAX_DEPTH || self.out.len() > self.limit {
             return Err("it is nested too deeply, or is too large as JSON");
         }
@@ -189,7 +189,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    fn scalar(&mut self, schema: &Schema) -> Read<()> {
+    fn scalar(&mut self, schema: &Schema) -> AvroResult<()> {
         match schema {
             Schema::Boolean => match self.array::<1>()? {
                 [byte @ (0 | 1)] => text::plain(byte == 1, self.out),

@@ -1,16 +1,16 @@
 //! Builds batches of messages, and keeps those that cannot be read for the quarantine.
 
-use super::envelope::{Part, as_csv};
-use super::fetched::{Message, Messages};
-use super::{Decoder, text};
+use super::envelope::{EnvelopePart, as_csv};
+use super::fetched::{FetchedMessage, FetchedMessages};
+use super::{MessageDecoder, text};
 use arrow::buffer::Buffer;
-use runi_formats::convert::{Cells, build};
-use runi_formats::text::{MAX_RAW, Marks, Refusal, Span};
+use runi_formats::convert::{ColumnCells, build};
+use runi_formats::text::{MAX_RAW, RecordRejection, RecordSpan, SpecialBytes};
 use runi_io::StorageError;
 use runi_io::batches::batch_of;
-use runi_io::cell::{Cell, Kind};
-use runi_io::rows::{CellFailures, Chunk, Malformed, RawCell, RawRecords, Rows};
-use runi_io::source::{Decoded, Piece};
+use runi_io::cell::{CellKind, CellSpan};
+use runi_io::rows::{CellFailures, MalformedRecord, RawCell, RawRecords, RowBatch, SourceChunk};
+use runi_io::source::{DecodedBatch, SourcePiece};
 use runi_model::ir::MessageFormat;
 use std::sync::Arc;
 
@@ -19,23 +19,23 @@ const MAX_TEXT: usize = 32 << 20;
 
 const TOMBSTONE: &str = "is a tombstone, but the contract has no field `_deleted boolean`";
 
-pub(super) struct Batches {
-    pub(super) decoder: Arc<Decoder>,
+pub(super) struct MessageBatches {
+    pub(super) decoder: Arc<MessageDecoder>,
     pub(super) seq: u64,
-    pub(super) messages: Messages,
+    pub(super) messages: FetchedMessages,
     /// The first message of the next batch.
     pub(super) next: usize,
 }
 
-impl Batches {
+impl MessageBatches {
     /// Adds the text and the cells of a message, and returns where its value is.
     fn split(
         &self,
-        message: &Message,
+        message: &FetchedMessage,
         out: &mut Vec<u8>,
-        cells: &mut Vec<Cell>,
-    ) -> Result<Result<Span, Refusal>, StorageError> {
-        let Decoder {
+        cells: &mut Vec<CellSpan>,
+    ) -> Result<Result<RecordSpan, RecordRejection>, StorageError> {
+        let MessageDecoder {
             values,
             objects,
             parts,
@@ -45,16 +45,18 @@ impl Batches {
         let (start, base) = (out.len(), cells.len());
         let written = match self.messages.part(&message.value) {
             Some(value) => values.to_json(value, out)?,
-            None if parts.iter().any(|(_, part)| *part == Part::Deleted) => text::copy(b"{}", out),
+            None if parts.iter().any(|(_, part)| *part == EnvelopePart::Deleted) => {
+                text::copy(b"{}", out)
+            }
             None => Err(TOMBSTONE.to_owned()),
         };
-        let span = Span {
+        let span = RecordSpan {
             start: start as u32,
             end: out.len() as u32,
         };
         if let Err(refusal) = written
-            .map_err(Refusal::Malformed)
-            .and_then(|()| objects.split(out, span, Marks::default(), cells))
+            .map_err(RecordRejection::Malformed)
+            .and_then(|()| objects.split(out, span, SpecialBytes::default(), cells))
         {
             return Ok(Err(refusal));
         }
@@ -73,7 +75,7 @@ impl Batches {
             let Some((cell, field)) = row.get_mut(*at).zip(schema.fields().get(*at)) else {
                 continue;
             };
-            if !part.is_fallback() || cell.kind() == Kind::Null {
+            if !part.is_fallback() || cell.kind() == CellKind::Null {
                 match part.cell(field, (&self.messages, message), values, out)? {
                     Ok(found) => *cell = found,
                     Err(poison) => return Ok(Err(poison.into())),
@@ -83,7 +85,12 @@ impl Batches {
         Ok(Ok(span))
     }
 
-    fn malformed(&self, message: &Message, file: &Arc<str>, error: String) -> Malformed {
+    fn malformed(
+        &self,
+        message: &FetchedMessage,
+        file: &Arc<str>,
+        error: String,
+    ) -> MalformedRecord {
         let bytes = self
             .messages
             .part(&message.value)
@@ -95,7 +102,7 @@ impl Batches {
             .ok()
             .filter(|text| !text.contains('\0'))
             .map_or_else(|| bytes.escape_ascii().to_string(), str::to_owned);
-        Malformed {
+        MalformedRecord {
             file: Arc::clone(file),
             number: message.offset,
             line: None,
@@ -105,13 +112,13 @@ impl Batches {
     }
 }
 
-impl Piece for Batches {
+impl SourcePiece for MessageBatches {
     fn seq(&self) -> u64 {
         self.seq
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
-        let Decoder {
+    fn next_batch(&mut self) -> Result<Option<DecodedBatch>, StorageError> {
+        let MessageDecoder {
             source,
             address,
             schema,
@@ -140,12 +147,12 @@ impl Piece for Batches {
             }
             match self.split(message, &mut out, &mut cells)? {
                 Ok(span) => rows.push((message.offset, span)),
-                Err(Refusal::Malformed(why)) => {
+                Err(RecordRejection::Malformed(why)) => {
                     malformed.push(self.malformed(message, &file, why));
                     out.truncate(start);
                     cells.truncate(rows.len() * width);
                 }
-                Err(Refusal::Drift { contract, drift }) => {
+                Err(RecordRejection::Drift { contract, drift }) => {
                     let details = format!("at offset {} of `{file}`, {drift}", message.offset);
                     return Err(StorageError::Drift {
                         source_name: source.to_string(),
@@ -161,7 +168,7 @@ impl Piece for Batches {
         for (column, field) in schema.fields().iter().enumerate() {
             let built = build(
                 field.data_type(),
-                &Cells {
+                &ColumnCells {
                     data: &data,
                     cells: &cells,
                     width,
@@ -174,7 +181,7 @@ impl Piece for Batches {
             failures.extend(built.failures.map(|rows| CellFailures { column, rows }));
         }
         let batch = batch_of(Arc::clone(schema), arrays, rows.len()).map_err(
-            StorageError::engine(format!("cannot build a batch of source `{source}`")),
+            StorageError::context(format!("cannot build a batch of source `{source}`")),
         )?;
 
         let records = rows.len() + malformed.len();
@@ -182,16 +189,16 @@ impl Piece for Batches {
             .chunks_exact(width.max(1))
             .flat_map(|row| parts.iter().filter_map(|(at, _)| row.get(*at).copied()))
             .collect();
-        let raw = Originals {
+        let raw = RawMessages {
             decoder: Arc::clone(&self.decoder),
             partition,
             data,
             rows,
             part_cells,
         };
-        let rows = Rows::from_chunk(
+        let rows = RowBatch::from_chunk(
             batch,
-            Chunk {
+            SourceChunk {
                 source: Arc::clone(source),
                 file,
                 raw: Box::new(raw),
@@ -199,7 +206,7 @@ impl Piece for Batches {
         );
 
         self.next += records;
-        Ok(Some(Decoded {
+        Ok(Some(DecodedBatch {
             rows,
             failures,
             malformed,
@@ -210,19 +217,19 @@ impl Piece for Batches {
 
 /// The messages of one batch.
 #[derive(Debug)]
-struct Originals {
-    decoder: Arc<Decoder>,
+struct RawMessages {
+    decoder: Arc<MessageDecoder>,
     partition: i32,
     data: Buffer,
     /// The offset of each, and its value in `data`.
-    rows: Vec<(u64, Span)>,
-    /// The cells of [`Decoder::parts`], row by row.
-    part_cells: Vec<Cell>,
+    rows: Vec<(u64, RecordSpan)>,
+    /// The cells of [`MessageDecoder::parts`], row by row.
+    part_cells: Vec<CellSpan>,
 }
 
-impl RawRecords for Originals {
+impl RawRecords for RawMessages {
     fn cells(&self, row: usize) -> Vec<RawCell> {
-        let Decoder {
+        let MessageDecoder {
             objects,
             parts,
             schema,
@@ -247,7 +254,7 @@ impl RawRecords for Originals {
                 text,
                 json: matches!(
                     cell.kind(),
-                    Kind::Bare | Kind::Number | Kind::Literal | Kind::Nested
+                    CellKind::Bare | CellKind::Number | CellKind::Literal | CellKind::Nested
                 ),
             };
             match cells.iter_mut().find(|known| known.column == new.column) {

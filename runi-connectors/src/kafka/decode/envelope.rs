@@ -1,12 +1,12 @@
 //! The columns that do not come from the value of a message.
 
-use super::fetched::{Message, Messages};
-use super::{MAX_VALUE, Poison, Values, text, unframe};
+use super::fetched::{FetchedMessage, FetchedMessages};
+use super::{MAX_VALUE, PoisonMessage, ValueDecoder, text, unframe};
 use arrow::datatypes::{DataType, Field};
 use runi_io::StorageError;
-use runi_io::cell::{Cell, Kind};
-use runi_io::json::Scanner;
-use runi_model::ir::Topic;
+use runi_io::cell::{CellKind, CellSpan};
+use runi_io::json::JsonScanner;
+use runi_model::ir::TopicOptions;
 use std::io::Write as _;
 
 pub(super) const HEADERS: &str = "_headers";
@@ -16,7 +16,7 @@ pub(crate) const DELETED: &str = "_deleted";
 
 /// What a field gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum EnvelopePart {
     Key,
     /// The field of `key=`, which gets the key if the value has nothing for it.
     KeyField,
@@ -28,10 +28,10 @@ pub(super) enum Part {
     Deleted,
 }
 
-impl Part {
-    pub(super) fn of(field: &str, topic: &Topic) -> Option<Self> {
+impl EnvelopePart {
+    pub(super) fn of(field: &str, topic: &TopicOptions) -> Option<Self> {
         Some(match field {
-            Topic::KEY => Self::Key,
+            TopicOptions::KEY => Self::Key,
             HEADERS => Self::Headers,
             "_partition" => Self::Partition,
             "_offset" => Self::Offset,
@@ -51,17 +51,17 @@ impl Part {
     pub(super) fn cell(
         self,
         field: &Field,
-        (messages, message): (&Messages, &Message),
-        values: &Values,
+        (messages, message): (&FetchedMessages, &FetchedMessage),
+        values: &ValueDecoder,
         out: &mut Vec<u8>,
-    ) -> Result<Result<Cell, Poison>, StorageError> {
+    ) -> Result<Result<CellSpan, PoisonMessage>, StorageError> {
         let start = out.len();
         // Writing to memory cannot fail.
         let _ = match self {
             Self::Key | Self::KeyField => {
                 return messages
                     .part(&message.key)
-                    .map_or(Ok(Ok(Cell::NULL)), |bytes| {
+                    .map_or(Ok(Ok(CellSpan::NULL)), |bytes| {
                         self.key(bytes, field, values, out)
                     });
             }
@@ -75,22 +75,22 @@ impl Part {
                     ));
                 };
                 out.extend_from_slice(headers);
-                return Ok(Ok(Cell::new(Kind::Nested, start, out.len())));
+                return Ok(Ok(CellSpan::new(CellKind::Nested, start, out.len())));
             }
             Self::Partition => write!(out, "{}", messages.partition),
             Self::Offset => write!(out, "{}", message.offset),
             Self::Deleted => write!(out, "{}", message.value.is_none()),
             Self::Timestamp => {
                 let Some(milliseconds) = message.timestamp else {
-                    return Ok(Ok(Cell::NULL));
+                    return Ok(Ok(CellSpan::NULL));
                 };
                 text::timestamp(milliseconds, 1000, true, out);
-                return Ok(Scanner::new(out, start, out.len()).whole());
+                return Ok(JsonScanner::new(out, start, out.len()).whole());
             }
         };
 
         // As in a CSV file, the field decides the type.
-        Ok(Ok(Cell::new(Kind::Bare, start, out.len())))
+        Ok(Ok(CellSpan::new(CellKind::Bare, start, out.len())))
     }
 
     /// A key is a text, JSON, or a value with the ID of a schema.
@@ -98,9 +98,9 @@ impl Part {
         self,
         bytes: &[u8],
         field: &Field,
-        values: &Values,
+        values: &ValueDecoder,
         out: &mut Vec<u8>,
-    ) -> Result<Result<Cell, Poison>, StorageError> {
+    ) -> Result<Result<CellSpan, PoisonMessage>, StorageError> {
         let start = out.len();
         let is_nested = field.data_type().is_nested();
         let mut is_json = is_nested || self == Self::KeyField && bytes.starts_with(b"{");
@@ -109,7 +109,7 @@ impl Part {
             Err(text::TOO_LARGE.to_owned())
         } else if *field.data_type() == DataType::BinaryView {
             text::hex(bytes, out);
-            return Ok(Scanner::new(out, start, out.len()).whole());
+            return Ok(JsonScanner::new(out, start, out.len()).whole());
         } else if let Some((id, body)) = unframe(bytes)
             && let Some(writer) = values.writer(id)?
         {
@@ -123,12 +123,16 @@ impl Part {
         }
 
         let Some(mut cell) = is_json
-            .then(|| Scanner::new(out, start, out.len()).whole().ok())
+            .then(|| JsonScanner::new(out, start, out.len()).whole().ok())
             .flatten()
         else {
             // The cells of a nested column must all be JSON.
-            return Ok(Ok(Cell::new(
-                if is_nested { Kind::Text } else { Kind::Quoted },
+            return Ok(Ok(CellSpan::new(
+                if is_nested {
+                    CellKind::Text
+                } else {
+                    CellKind::Quoted
+                },
                 start,
                 out.len(),
             )));
@@ -139,13 +143,14 @@ impl Part {
 
         // A key is often a record. Its other entries may be sensitive, so they never take the place of a missing one.
         if self == Self::KeyField {
-            let mut entry = Cell::NULL;
-            let record =
-                Scanner::new(out, start, out.len()).record(&mut |name: Cell, value: Cell| {
+            let mut entry = CellSpan::NULL;
+            let record = JsonScanner::new(out, start, out.len()).record(
+                &mut |name: CellSpan, value: CellSpan| {
                     if *name.value(out, b'"') == *field.name().as_bytes() {
                         entry = value;
                     }
-                });
+                },
+            );
             if record.is_ok() {
                 cell = entry;
             }
@@ -155,10 +160,10 @@ impl Part {
 }
 
 /// The same text, which any type accepts if it can parse it.
-pub(super) fn as_csv(cell: Cell, data: &[u8]) -> Cell {
+pub(super) fn as_csv(cell: CellSpan, data: &[u8]) -> CellSpan {
     let start = cell.start() as usize;
-    if cell.kind() == Kind::Text {
-        Cell::new(Kind::Quoted, start, start + cell.bytes(data).len())
+    if cell.kind() == CellKind::Text {
+        CellSpan::new(CellKind::Quoted, start, start + cell.bytes(data).len())
     } else {
         cell
     }

@@ -4,7 +4,7 @@ use super::envelope::HEADERS;
 use super::{text, unframe};
 use rdkafka::message::Headers;
 use runi_formats::typed::guarded;
-use runi_io::json::Scanner;
+use runi_io::json::JsonScanner;
 use runi_io::source::ReadOptions;
 use runi_model::contract::Contract;
 use runi_model::types::DataType;
@@ -15,9 +15,9 @@ use std::ops::Range;
 type WriteText = fn(&[u8], &mut Vec<u8>);
 
 #[derive(Debug, Clone)]
-pub(crate) struct Messages {
+pub(crate) struct FetchedMessages {
     pub(crate) partition: i32,
-    pub(super) list: Vec<Message>,
+    pub(super) list: Vec<FetchedMessage>,
     data: Vec<u8>,
     /// The size of the keys and the values. Headers do not count, because the pieces must not depend on the contract.
     size: usize,
@@ -27,7 +27,7 @@ pub(crate) struct Messages {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Message {
+pub(super) struct FetchedMessage {
     pub(super) offset: u64,
     /// In milliseconds since 1970.
     pub(super) timestamp: Option<i64>,
@@ -38,7 +38,7 @@ pub(super) struct Message {
     pub(super) headers: Option<Range<usize>>,
 }
 
-impl Messages {
+impl FetchedMessages {
     /// No messages yet.
     pub(crate) fn like(contract: Option<&Contract>, options: &ReadOptions) -> Self {
         let header_value =
@@ -105,7 +105,7 @@ impl Messages {
         });
 
         let offset = message.offset().cast_unsigned();
-        self.list.push(Message {
+        self.list.push(FetchedMessage {
             offset,
             timestamp: message.timestamp().to_millis(),
             key,
@@ -122,7 +122,7 @@ impl Messages {
 
     /// A hash of the partition and the offsets.
     pub(crate) fn outline(&self) -> u64 {
-        let add = |hash: u64, message: &Message| {
+        let add = |hash: u64, message: &FetchedMessage| {
             (hash ^ message.offset)
                 .wrapping_mul(0x9E37_79B9_7F4A_7C15)
                 .rotate_left(23)
@@ -149,7 +149,9 @@ impl Messages {
         let is_object = |text: &&[u8]| {
             text.len() <= super::MAX_VALUE
                 && str::from_utf8(text).is_ok()
-                && Scanner::new(text, 0, text.len()).record(&mut ()).is_ok()
+                && JsonScanner::new(text, 0, text.len())
+                    .record(&mut ())
+                    .is_ok()
         };
         self.values()
             .map(|value| unframe(value).map_or(value, |(_, body)| body))

@@ -11,18 +11,18 @@ mod protobuf;
 mod text;
 
 pub(crate) use envelope::DELETED;
-pub(crate) use fetched::Messages;
+pub(crate) use fetched::FetchedMessages;
 pub(crate) use protobuf::BUILT_IN;
 
-use super::registry::{Registered, Registry};
+use super::registry::{RegisteredSchema, SchemaRegistry};
 use arrow::datatypes::SchemaRef;
-use envelope::Part;
+use envelope::EnvelopePart;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 use runi_formats::json::SAMPLE;
-use runi_formats::text::{Head, Span, TextFormat};
+use runi_formats::text::{FileHead, RecordSpan, TextFormat};
 use runi_io::StorageError;
-use runi_io::source::{Drift, Piece, ReadOptions, SourceSpec};
-use runi_model::ir::{MessageFormat, Topic};
+use runi_io::source::{ReadOptions, SchemaDrift, SourcePiece, SourceSpec};
+use runi_model::ir::{MessageFormat, TopicOptions};
 use runi_model::lock;
 use rustc_hash::FxHashMap;
 use std::sync::{Arc, Mutex};
@@ -31,24 +31,24 @@ use std::sync::{Arc, Mutex};
 const MAX_VALUE: usize = 16 << 20;
 
 /// Why a message is not a row, as a phrase that continues "the record …".
-type Poison = String;
+type PoisonMessage = String;
 
 /// The schema with which a message was written.
 #[derive(Debug)]
-pub(crate) enum Writer {
+pub(crate) enum WriterSchema {
     Json,
-    Avro(Box<avro::Reader>),
+    Avro(Box<avro::AvroDecoder>),
     Protobuf(FileDescriptor),
     /// With the error of its parser.
     Invalid(String),
 }
 
-impl Writer {
-    pub(crate) fn new(schema: &Registered) -> Self {
+impl WriterSchema {
+    pub(crate) fn new(schema: &RegisteredSchema) -> Self {
         match schema.format {
             MessageFormat::Json => Ok(Self::Json),
             MessageFormat::Avro => {
-                avro::Reader::new(schema).map(|reader| Self::Avro(Box::new(reader)))
+                avro::AvroDecoder::new(schema).map(|reader| Self::Avro(Box::new(reader)))
             }
             MessageFormat::Protobuf => protobuf::compile(schema).map(Self::Protobuf),
         }
@@ -69,7 +69,7 @@ impl Writer {
         protobuf::moved_field(&self.first_message()?, &next.first_message()?)
     }
 
-    fn to_json(&self, body: &[u8], out: &mut Vec<u8>) -> Result<(), Poison> {
+    fn to_json(&self, body: &[u8], out: &mut Vec<u8>) -> Result<(), PoisonMessage> {
         match self {
             Self::Json => text::copy(body, out),
             Self::Avro(reader) => reader.to_json(body, out),
@@ -89,15 +89,15 @@ fn unframe(bytes: &[u8]) -> Option<(u32, &[u8])> {
 
 /// Converts the values of messages to JSON.
 #[derive(Debug)]
-struct Values {
+struct ValueDecoder {
     format: MessageFormat,
-    registry: Option<Arc<Registry>>,
+    registry: Option<Arc<SchemaRegistry>>,
     /// Also has the IDs that the registry does not know, so that it is asked only once.
-    writers: Mutex<FxHashMap<u32, Option<Arc<Writer>>>>,
+    writers: Mutex<FxHashMap<u32, Option<Arc<WriterSchema>>>>,
 }
 
-impl Values {
-    fn writer(&self, id: u32) -> Result<Option<Arc<Writer>>, StorageError> {
+impl ValueDecoder {
+    fn writer(&self, id: u32) -> Result<Option<Arc<WriterSchema>>, StorageError> {
         let mut writers = lock(&self.writers);
         if let Some(known) = writers.get(&id) {
             return Ok(known.clone());
@@ -111,7 +111,11 @@ impl Values {
     }
 
     /// Only an error of the registry stops a run, because it says nothing about the message.
-    fn to_json(&self, value: &[u8], out: &mut Vec<u8>) -> Result<Result<(), Poison>, StorageError> {
+    fn to_json(
+        &self,
+        value: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<Result<(), PoisonMessage>, StorageError> {
         let (format, framed) = (self.format.name(), unframe(value));
         if value.len() > MAX_VALUE {
             return Ok(Err(text::TOO_LARGE.to_owned()));
@@ -132,9 +136,9 @@ impl Values {
         };
 
         Ok(match (&*writer, self.format) {
-            (Writer::Avro(_), MessageFormat::Avro)
-            | (Writer::Protobuf(_), MessageFormat::Protobuf)
-            | (Writer::Invalid(_), _) => writer.to_json(body, out),
+            (WriterSchema::Avro(_), MessageFormat::Avro)
+            | (WriterSchema::Protobuf(_), MessageFormat::Protobuf)
+            | (WriterSchema::Invalid(_), _) => writer.to_json(body, out),
             _ => Err(format!(
                 "has a schema for another format than `{format}`: {id}"
             )),
@@ -144,39 +148,43 @@ impl Values {
 
 /// What all pieces of a source share.
 #[derive(Debug)]
-pub(crate) struct Decoder {
+pub(crate) struct MessageDecoder {
     source: Arc<str>,
     address: String,
     schema: SchemaRef,
     batch_rows: usize,
-    values: Values,
+    values: ValueDecoder,
     objects: Arc<dyn TextFormat>,
     /// The fields that other parts of a message fill, by their index.
-    parts: Vec<(usize, Part)>,
+    parts: Vec<(usize, EnvelopePart)>,
 }
 
-impl Decoder {
+impl MessageDecoder {
     /// Also returns the drift of the `first` messages.
     ///
     /// # Errors
     /// When the contract does not allow this drift, or the registry fails.
     pub(crate) fn new(
         spec: &SourceSpec<'_>,
-        topic: &Topic,
-        registry: Option<Arc<Registry>>,
-        first: Option<&Messages>,
+        topic: &TopicOptions,
+        registry: Option<Arc<SchemaRegistry>>,
+        first: Option<&FetchedMessages>,
         options: &ReadOptions,
-    ) -> Result<(Self, Vec<Drift>), StorageError> {
-        let values = Values {
+    ) -> Result<(Self, Vec<SchemaDrift>), StorageError> {
+        let values = ValueDecoder {
             format: topic.format,
             registry,
             writers: Mutex::default(),
         };
-        let mut head = Head::default();
-        for value in first.into_iter().flat_map(Messages::values).take(SAMPLE) {
+        let mut head = FileHead::default();
+        for value in first
+            .into_iter()
+            .flat_map(FetchedMessages::values)
+            .take(SAMPLE)
+        {
             let start = head.data.len() as u32;
             if values.to_json(value, &mut head.data)?.is_ok() {
-                head.records.push(Span {
+                head.records.push(RecordSpan {
                     start,
                     end: head.data.len() as u32,
                 });
@@ -195,10 +203,10 @@ impl Decoder {
         };
         let parts = fields()
             .enumerate()
-            .filter_map(|(at, name)| Some((at, Part::of(name, topic)?)))
+            .filter_map(|(at, name)| Some((at, EnvelopePart::of(name, topic)?)))
             .collect();
         let elsewhere: Vec<&str> = fields()
-            .filter(|name| Part::of(name, topic).is_some())
+            .filter(|name| EnvelopePart::of(name, topic).is_some())
             .collect();
 
         let (schema, objects, drift) = runi_formats::json::open(spec, &head, &elsewhere)?;
@@ -225,8 +233,12 @@ impl Decoder {
         Arc::clone(&self.schema)
     }
 
-    pub(crate) fn piece(self: &Arc<Self>, seq: u64, messages: Messages) -> Box<dyn Piece> {
-        Box::new(batch::Batches {
+    pub(crate) fn piece(
+        self: &Arc<Self>,
+        seq: u64,
+        messages: FetchedMessages,
+    ) -> Box<dyn SourcePiece> {
+        Box::new(batch::MessageBatches {
             decoder: Arc::clone(self),
             seq,
             messages,
@@ -234,7 +246,7 @@ impl Decoder {
         })
     }
 
-    pub(crate) fn late_drift(&self) -> Vec<Drift> {
+    pub(crate) fn late_drift(&self) -> Vec<SchemaDrift> {
         self.objects.late_drift()
     }
 }

@@ -1,7 +1,7 @@
 //! Converts Protobuf to JSON, with the types that `runi contract gen` chooses for it.
 
-use super::{MAX_VALUE, Poison, WriterSchemaError, text};
-use crate::kafka::registry::Registered;
+use super::{MAX_VALUE, PoisonMessage, WriterSchemaError, text};
+use crate::kafka::registry::RegisteredSchema;
 use prost_reflect::prost::encoding::decode_varint;
 use prost_reflect::{
     DynamicMessage, FileDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
@@ -56,9 +56,9 @@ const STACK_PER_BRACKET: usize = 32 << 10;
 /// The most opening brackets of a schema and its imports.
 const MAX_BRACKETS: usize = 8192;
 
-struct Files(HashMap<String, String>);
+struct ProtoFiles(HashMap<String, String>);
 
-impl FileResolver for Files {
+impl FileResolver for ProtoFiles {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
         let built_in = || {
             BUILT_IN
@@ -81,8 +81,8 @@ impl FileResolver for Files {
     }
 }
 
-pub(super) fn compile(schema: &Registered) -> Result<FileDescriptor, WriterSchemaError> {
-    let files = Files(
+pub(super) fn compile(schema: &RegisteredSchema) -> Result<FileDescriptor, WriterSchemaError> {
+    let files = ProtoFiles(
         schema
             .references
             .iter()
@@ -110,7 +110,7 @@ pub(super) fn compile(schema: &Registered) -> Result<FileDescriptor, WriterSchem
     })
 }
 
-/// See [`Writer::moved_field`](super::Writer::moved_field). A field that only has a new name has not moved.
+/// See [`WriterSchema::moved_field`](super::WriterSchema::moved_field). A field that only has a new name has not moved.
 pub(super) fn moved_field(old: &MessageDescriptor, new: &MessageDescriptor) -> Option<String> {
     old.fields().find_map(
         |field| match (new.get_field_by_name(field.name()), field.kind()) {
@@ -127,7 +127,7 @@ pub(super) fn to_json(
     file: &FileDescriptor,
     mut body: &[u8],
     out: &mut Vec<u8>,
-) -> Result<(), Poison> {
+) -> Result<(), PoisonMessage> {
     let descriptor = find_message(file, &mut body)
         .ok_or("names a message that its Protobuf schema does not have")?;
     let decoded = DynamicMessage::decode(descriptor, body)

@@ -1,6 +1,6 @@
 //! Writes values as the JSON that the reader of JSON lines converts back without loss.
 
-use super::Poison;
+use super::PoisonMessage;
 use arrow::datatypes::i256;
 use chrono::{DateTime, NaiveDate, NaiveTime, TimeDelta};
 use std::fmt::{Debug, Display};
@@ -11,7 +11,7 @@ pub(super) const NULL: &[u8] = b"null";
 pub(super) const TOO_LARGE: &str = "has more than 16 MiB";
 
 /// Adds bytes that should be text already.
-pub(super) fn copy(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Poison> {
+pub(super) fn copy(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), PoisonMessage> {
     if simdutf8::basic::from_utf8(bytes).is_err() {
         return Err("is not UTF-8".to_owned());
     }

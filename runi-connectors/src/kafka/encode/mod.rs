@@ -17,8 +17,8 @@ use arrow::datatypes::{
 };
 use arrow::json::writer::make_encoder;
 use runi_formats::encode::columns::plain_fields;
-use runi_formats::encode::{EncodeError, Encoded, Encoder, Output, for_text};
-use runi_model::ir::{MessageFormat, Topic};
+use runi_formats::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput, for_text};
+use runi_model::ir::{MessageFormat, TopicOptions};
 use std::io::{self, Read, Write as _};
 use std::sync::Arc;
 
@@ -56,13 +56,13 @@ pub(crate) fn read_part(file: &mut impl Read, to: &mut Vec<u8>) -> io::Result<bo
 }
 
 pub(crate) struct MessageEncoder {
-    output: Output,
+    output: HashingOutput,
     fields: Fields,
-    topic: Topic,
+    topic: TopicOptions,
 }
 
 impl MessageEncoder {
-    pub(crate) fn new(output: Output, fields: &[FieldRef], topic: &Topic) -> Self {
+    pub(crate) fn new(output: HashingOutput, fields: &[FieldRef], topic: &TopicOptions) -> Self {
         Self {
             output,
             fields: fields.into(),
@@ -71,7 +71,7 @@ impl MessageEncoder {
     }
 }
 
-impl Encoder for MessageEncoder {
+impl FileEncoder for MessageEncoder {
     fn write(&mut self, mut columns: Vec<ArrayRef>, rows: usize) -> Result<(), EncodeError> {
         let format = self.topic.format;
         let keys = self
@@ -144,7 +144,7 @@ impl Encoder for MessageEncoder {
         Ok(self.output.write_all(&buffer)?)
     }
 
-    fn finish(self: Box<Self>) -> Result<Encoded, EncodeError> {
+    fn finish(self: Box<Self>) -> Result<EncodedFile, EncodeError> {
         Ok(self.output.finish()?)
     }
 }

@@ -12,17 +12,18 @@ mod published;
 mod slot;
 mod values;
 
-use super::session::Session;
-use super::snapshot::Snapshot;
-use super::{Databases, Table, read};
-use pgoutput::{Decoder, Stop};
-use published::Published;
+use super::session::PgSession;
+use super::snapshot::PgSnapshot;
+use super::{PgDatabases, PgTableName, read};
+use pgoutput::{DecodeStop, PgOutputDecoder};
+use published::PublishedTable;
 use runi_io::source::{
-    Bounds, ChangeFeed, Changes, Cursor, Included, Next, OpenSource, ReadOptions, SourceSpec,
+    ChangeBatch, ChangeFeed, FeedCursor, FeedLimits, FeedUpdate, OpenSource, ReadOptions,
+    SnapshotTransactions, SourceSpec,
 };
-use runi_io::{Blame, StorageError};
-use runi_model::diagnostic::Code;
-use slot::Slot;
+use runi_io::{ErrorCategory, StorageError};
+use runi_model::diagnostic::DiagnosticCode;
+use slot::ReplicationSlot;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -37,20 +38,20 @@ const PUBLICATION: &str = "runi";
 /// How often a snapshot gives way to statements that lock its table.
 const ATTEMPTS: usize = 20;
 
-pub(super) struct Feed {
-    databases: Arc<Databases>,
+pub(super) struct PgChangeFeed {
+    databases: Arc<PgDatabases>,
     connection: String,
-    table: Table,
-    session: Session,
-    slot: Slot,
+    table: PgTableName,
+    session: PgSession,
+    slot: ReplicationSlot,
 }
 
-fn problem(code: &Code, address: &str, message: &str) -> StorageError {
+fn problem(code: &DiagnosticCode, address: &str, message: &str) -> StorageError {
     // A retry does not bring a lost slot back.
     let category = if code.id == runi_model::diagnostics::changes::SLOT_LOST.id {
-        Blame::Data
+        ErrorCategory::Data
     } else {
-        Blame::Environment
+        ErrorCategory::Environment
     };
     StorageError::External {
         category,
@@ -61,7 +62,7 @@ fn problem(code: &Code, address: &str, message: &str) -> StorageError {
 
 /// A value of the first row of a result.
 fn first<T: FromSqlOwned>(
-    session: &Session,
+    session: &PgSession,
     rows: &[Row],
     column: usize,
 ) -> Result<T, StorageError> {
@@ -71,17 +72,17 @@ fn first<T: FromSqlOwned>(
     row.try_get(column).map_err(|error| session.failed(&error))
 }
 
-impl Feed {
-    /// `series` names the stream.
+impl PgChangeFeed {
+    /// `writer_id` names the stream.
     pub(super) fn open(
-        databases: &Arc<Databases>,
+        databases: &Arc<PgDatabases>,
         connection: &str,
-        table: Table,
+        table: PgTableName,
         address: &str,
-        series: &str,
+        writer_id: &str,
     ) -> Result<Self, StorageError> {
         let session = databases.session(connection, "read", address)?;
-        let slot = Slot::new(session.about(address), series, &table)?;
+        let slot = ReplicationSlot::new(session.about(address), writer_id, &table)?;
         Ok(Self {
             databases: Arc::clone(databases),
             connection: connection.to_owned(),
@@ -130,7 +131,7 @@ impl Feed {
     }
 
     /// Starts to read the table. If a statement such as `truncate` comes between the locks of two connections, it goes first.
-    fn read(&self, spec: &SourceSpec<'_>) -> Result<(Arc<Snapshot>, OpenSource), StorageError> {
+    fn read(&self, spec: &SourceSpec<'_>) -> Result<(Arc<PgSnapshot>, OpenSource), StorageError> {
         let connect = || {
             self.databases
                 .session(&self.connection, "read", &spec.location.path)
@@ -138,7 +139,7 @@ impl Feed {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let snapshot = Arc::new(Snapshot::of_table(connect()?, &self.table)?);
+            let snapshot = Arc::new(PgSnapshot::of_table(connect()?, &self.table)?);
             match read::open(
                 spec,
                 &self.table,
@@ -154,12 +155,15 @@ impl Feed {
     }
 }
 
-impl ChangeFeed for Feed {
+impl ChangeFeed for PgChangeFeed {
     fn end(&self) -> Result<u64, StorageError> {
         self.slot.end()
     }
 
-    fn has_other_outputs(&self, known: Option<&Cursor>) -> Result<Option<String>, StorageError> {
+    fn has_other_outputs(
+        &self,
+        known: Option<&FeedCursor>,
+    ) -> Result<Option<String>, StorageError> {
         self.slot
             .has_other_outputs(known.map_or(0, |cursor| cursor.offset))
     }
@@ -168,9 +172,9 @@ impl ChangeFeed for Feed {
         &self,
         spec: &SourceSpec<'_>,
         interrupt: &AtomicBool,
-    ) -> Result<Changes, StorageError> {
+    ) -> Result<ChangeBatch, StorageError> {
         let table = &self.table;
-        let published = Published::find(&self.session, table, spec)?;
+        let published = PublishedTable::find(&self.session, table, spec)?;
 
         // A transaction from before the publication cannot be decoded.
         self.outwait(interrupt)?;
@@ -194,17 +198,17 @@ impl ChangeFeed for Feed {
             .into_iter()
             .map(|id| id as u32)
             .collect();
-        let included = Included {
+        let included = SnapshotTransactions {
             end: number(1)?,
             next: number(2)? as u32,
             open,
         };
 
         let state = self.slot.state()?.unwrap_or_default();
-        Ok(Changes {
+        Ok(ChangeBatch {
             rows,
             count: number(0)?,
-            cursor: Cursor {
+            cursor: FeedCursor {
                 offset,
                 table: published.digest,
                 included: Some(included),
@@ -217,16 +221,16 @@ impl ChangeFeed for Feed {
     fn changes(
         &self,
         spec: &SourceSpec<'_>,
-        from: &Cursor,
-        bounds: Bounds,
-    ) -> Result<Next, StorageError> {
-        let published = Published::find(&self.session, &self.table, spec)?;
+        from: &FeedCursor,
+        bounds: FeedLimits,
+    ) -> Result<FeedUpdate, StorageError> {
+        let published = PublishedTable::find(&self.session, &self.table, spec)?;
         let state = match self.slot.at(from.offset)? {
             Ok(state) => state,
-            Err(lost) => return Ok(Next::Lost(lost.to_string())),
+            Err(lost) => return Ok(FeedUpdate::Lost(lost.to_string())),
         };
         if published.digest != from.table {
-            return Ok(Next::Reload(
+            return Ok(FeedUpdate::Reload(
                 "its columns, its partitions or its publication have changed".to_owned(),
             ));
         }
@@ -237,7 +241,7 @@ impl ChangeFeed for Feed {
         }
 
         let new = || {
-            Decoder::new(
+            PgOutputDecoder::new(
                 published.names(),
                 published.ids.clone(),
                 from.clone(),
@@ -251,13 +255,13 @@ impl ChangeFeed for Feed {
         };
         // Another process may have moved the slot in between.
         if let Err(lost) = self.slot.at(from.offset)? {
-            return Ok(Next::Lost(lost.to_string()));
+            return Ok(FeedUpdate::Lost(lost.to_string()));
         }
 
         let (changed, offset) = match decoder.finish() {
             Ok(finished) => finished,
-            Err(Stop::Reload(why)) => return Ok(Next::Reload(why.to_owned())),
-            Err(Stop::Damaged) => {
+            Err(DecodeStop::Reload(why)) => return Ok(FeedUpdate::Reload(why.to_owned())),
+            Err(DecodeStop::Damaged) => {
                 return Err(StorageError::bug(
                     "cannot follow a table",
                     "a message of the server cannot be decoded",
@@ -271,18 +275,18 @@ impl ChangeFeed for Feed {
             .filter(|included| offset < included.end);
         let (count, cursor) = (
             changed.len() as u64,
-            Cursor {
+            FeedCursor {
                 offset,
                 table: from.table.clone(),
                 included,
             },
         );
         let Some(rows) = values::open(&self.session, spec, published, &changed)? else {
-            return Ok(Next::Reload(
+            return Ok(FeedUpdate::Reload(
                 "its types do not accept the values of a changed row any more".to_owned(),
             ));
         };
-        Ok(Next::Changes(Box::new(Changes {
+        Ok(FeedUpdate::Changes(Box::new(ChangeBatch {
             rows,
             count,
             cursor,
@@ -291,7 +295,7 @@ impl ChangeFeed for Feed {
         })))
     }
 
-    fn confirm(&self, cursor: &Cursor) -> Result<(), StorageError> {
+    fn confirm(&self, cursor: &FeedCursor) -> Result<(), StorageError> {
         self.slot.advance(cursor.offset)
     }
 }

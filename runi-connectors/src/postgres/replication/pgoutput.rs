@@ -4,20 +4,20 @@
 //! a row that is added and removed again counts zero, and so does an update of columns that the contract does not have.
 
 use bytes::Buf;
-use runi_io::source::{Bounds, Cursor};
+use runi_io::source::{FeedCursor, FeedLimits};
 use std::collections::HashMap;
 
 /// The memory that a changed row needs apart from its values: in the sum, in the batch, and for its key.
 const OVERHEAD: usize = 128;
 
-const WITHOUT_OLD_ROW: Stop =
-    Stop::Reload("a row has changed while its replica identity was not `full`");
+const WITHOUT_OLD_ROW: DecodeStop =
+    DecodeStop::Reload("a row has changed while its replica identity was not `full`");
 
 /// The texts of a row, each after its length. The length of null is negative.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Values(Vec<u8>);
+pub(super) struct TupleValues(Vec<u8>);
 
-impl Values {
+impl TupleValues {
     pub(super) fn texts(&self) -> impl Iterator<Item = Option<&[u8]>> {
         let mut rest = self.0.as_slice();
         std::iter::from_fn(move || {
@@ -37,55 +37,60 @@ pub(super) fn push_value(row: &mut Vec<u8>, value: Option<&[u8]>) {
 }
 
 #[derive(Debug)]
-pub(super) struct Changed {
-    pub(super) values: Values,
+pub(super) struct ChangedTuple {
+    pub(super) values: TupleValues,
     pub(super) is_deleted: bool,
 }
 
 /// Why the messages give no changes.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Stop {
-    /// See [`Next::Reload`](runi_io::source::Next::Reload).
+pub(super) enum DecodeStop {
+    /// See [`FeedUpdate::Reload`](runi_io::source::FeedUpdate::Reload).
     Reload(&'static str),
     Damaged,
 }
 
-impl From<bytes::TryGetError> for Stop {
+impl From<bytes::TryGetError> for DecodeStop {
     fn from(_: bytes::TryGetError) -> Self {
         Self::Damaged
     }
 }
 
 #[derive(Clone, Copy)]
-enum Cell<'m> {
+enum TupleCell<'m> {
     Known(Option<&'m [u8]>),
     /// A large value that an update has not changed. Only the old row has it.
     Unchanged,
 }
 
-pub(super) struct Decoder {
+pub(super) struct PgOutputDecoder {
     /// The columns that are read.
     names: Vec<String>,
     ids: Vec<u32>,
-    from: Cursor,
-    bounds: Bounds,
+    from: FeedCursor,
+    bounds: FeedLimits,
     /// For each table, where its rows have the columns. `None` if one is missing.
     places: HashMap<u32, Option<Vec<usize>>>,
     /// The rows that the current transaction adds (1) and removes (-1). `None` if the stream has it already.
-    current: Option<Vec<(Values, i64)>>,
+    current: Option<Vec<(TupleValues, i64)>>,
     /// For each row of the complete transactions, when it first appeared, and how often it was added.
-    sum: HashMap<Values, (usize, i64)>,
+    sum: HashMap<TupleValues, (usize, i64)>,
     seen: usize,
     bytes: usize,
     /// The offset after the last complete transaction.
     reached: u64,
     /// Whether further transactions may come before the end of the bounds.
     is_cut: bool,
-    stop: Option<Stop>,
+    stop: Option<DecodeStop>,
 }
 
-impl Decoder {
-    pub(super) fn new(names: Vec<String>, ids: Vec<u32>, from: Cursor, bounds: Bounds) -> Self {
+impl PgOutputDecoder {
+    pub(super) fn new(
+        names: Vec<String>,
+        ids: Vec<u32>,
+        from: FeedCursor,
+        bounds: FeedLimits,
+    ) -> Self {
         let (places, sum, reached) = (HashMap::new(), HashMap::new(), from.offset);
         Self {
             names,
@@ -108,7 +113,7 @@ impl Decoder {
         self.stop = self.decode(message).err();
         let is_full = self.bytes > self.bounds.bytes;
         if is_full && self.sum.is_empty() {
-            self.stop = Some(Stop::Reload(
+            self.stop = Some(DecodeStop::Reload(
                 "a transaction has changed more rows than a batch can hold",
             ));
         }
@@ -117,14 +122,16 @@ impl Decoder {
     }
 
     /// The removed rows, then the added ones, and the offset after them.
-    pub(super) fn finish(self) -> Result<(Vec<Changed>, u64), Stop> {
+    pub(super) fn finish(self) -> Result<(Vec<ChangedTuple>, u64), DecodeStop> {
         self.stop.map_or(Ok(()), Err)?;
         let mut rows: Vec<_> = self.sum.into_iter().collect();
         rows.sort_unstable_by_key(|(_, (seen, count))| (*count > 0, *seen));
-        let copies = |(values, (_, count)): (Values, (usize, i64))| {
-            std::iter::repeat_n(values, count.unsigned_abs() as usize).map(move |values| Changed {
-                values,
-                is_deleted: count < 0,
+        let copies = |(values, (_, count)): (TupleValues, (usize, i64))| {
+            std::iter::repeat_n(values, count.unsigned_abs() as usize).map(move |values| {
+                ChangedTuple {
+                    values,
+                    is_deleted: count < 0,
+                }
             })
         };
         Ok((
@@ -137,7 +144,7 @@ impl Decoder {
         ))
     }
 
-    fn decode(&mut self, mut message: &[u8]) -> Result<(), Stop> {
+    fn decode(&mut self, mut message: &[u8]) -> Result<(), DecodeStop> {
         let rest = &mut message;
         match rest.try_get_u8()? {
             b'B' => {
@@ -170,7 +177,7 @@ impl Decoder {
                 let (tables, _options) = (rest.try_get_u32()?, rest.try_get_u8()?);
                 for _ in 0..tables {
                     if self.ids.contains(&rest.try_get_u32()?) {
-                        return Err(Stop::Reload("it was truncated"));
+                        return Err(DecodeStop::Reload("it was truncated"));
                     }
                 }
             }
@@ -195,11 +202,14 @@ impl Decoder {
             })
     }
 
-    fn change(&mut self, kind: u8, rest: &mut &[u8]) -> Result<(), Stop> {
-        let places = self.places.get(&rest.try_get_u32()?).ok_or(Stop::Damaged)?;
+    fn change(&mut self, kind: u8, rest: &mut &[u8]) -> Result<(), DecodeStop> {
+        let places = self
+            .places
+            .get(&rest.try_get_u32()?)
+            .ok_or(DecodeStop::Damaged)?;
         let places = places
             .as_ref()
-            .ok_or(Stop::Reload("its columns have changed"))?;
+            .ok_or(DecodeStop::Reload("its columns have changed"))?;
 
         let old = if kind == b'I' {
             None
@@ -217,34 +227,35 @@ impl Decoder {
             let mut row = Vec::new();
             for place in places {
                 match (
-                    cells.get(*place).ok_or(Stop::Damaged)?,
+                    cells.get(*place).ok_or(DecodeStop::Damaged)?,
                     old.as_ref().and_then(|old| old.get(*place)),
                 ) {
-                    (Cell::Known(value), _) | (Cell::Unchanged, Some(Cell::Known(value))) => {
+                    (TupleCell::Known(value), _)
+                    | (TupleCell::Unchanged, Some(TupleCell::Known(value))) => {
                         push_value(&mut row, *value)
                     }
-                    (Cell::Unchanged, _) => return Err(WITHOUT_OLD_ROW),
+                    (TupleCell::Unchanged, _) => return Err(WITHOUT_OLD_ROW),
                 }
             }
             self.bytes += row.capacity() + OVERHEAD;
             self.current
                 .get_or_insert_default()
-                .push((Values(row), count));
+                .push((TupleValues(row), count));
         }
         Ok(())
     }
 }
 
-fn text<'m>(rest: &mut &'m [u8]) -> Result<&'m [u8], Stop> {
+fn text<'m>(rest: &mut &'m [u8]) -> Result<&'m [u8], DecodeStop> {
     let text = memchr::memchr(0, rest)
         .and_then(|end| rest.split_off(..end))
-        .ok_or(Stop::Damaged)?;
+        .ok_or(DecodeStop::Damaged)?;
     rest.try_get_u8()?;
     Ok(text)
 }
 
 /// The names of the columns of a table.
-fn columns<'m>(rest: &mut &'m [u8]) -> Result<Vec<&'m [u8]>, Stop> {
+fn columns<'m>(rest: &mut &'m [u8]) -> Result<Vec<&'m [u8]>, DecodeStop> {
     let (_schema, _table, _identity, count) = (
         text(rest)?,
         text(rest)?,
@@ -260,20 +271,20 @@ fn columns<'m>(rest: &mut &'m [u8]) -> Result<Vec<&'m [u8]>, Stop> {
 }
 
 /// The cells of a row. `mark` is `O` for a whole old row, and `N` for a new one.
-fn tuple<'m>(rest: &mut &'m [u8], mark: u8) -> Result<Vec<Cell<'m>>, Stop> {
+fn tuple<'m>(rest: &mut &'m [u8], mark: u8) -> Result<Vec<TupleCell<'m>>, DecodeStop> {
     if rest.try_get_u8()? != mark {
         return Err(WITHOUT_OLD_ROW);
     }
     let mut cells = Vec::new();
     for _ in 0..rest.try_get_u16()? {
         cells.push(match rest.try_get_u8()? {
-            b'n' => Cell::Known(None),
-            b'u' => Cell::Unchanged,
+            b'n' => TupleCell::Known(None),
+            b'u' => TupleCell::Unchanged,
             b't' => {
                 let length = rest.try_get_u32()? as usize;
-                Cell::Known(Some(rest.split_off(..length).ok_or(Stop::Damaged)?))
+                TupleCell::Known(Some(rest.split_off(..length).ok_or(DecodeStop::Damaged)?))
             }
-            _ => return Err(Stop::Damaged),
+            _ => return Err(DecodeStop::Damaged),
         });
     }
     Ok(cells)

@@ -1,10 +1,10 @@
 //! Finds out whether the server sends all changes of a table, and what else can change its rows.
 
 use super::{PUBLICATION, first, problem};
-use crate::postgres::Table;
-use crate::postgres::catalog::{self, Relation, TableColumn};
-use crate::postgres::session::Session;
-use runi_formats::pgcopy::Columns;
+use crate::postgres::PgTableName;
+use crate::postgres::catalog::{self, PgRelation, TableColumn};
+use crate::postgres::session::PgSession;
+use runi_formats::pgcopy::CopyColumns;
 use runi_io::StorageError;
 use runi_io::digests::digest;
 use runi_io::source::SourceSpec;
@@ -16,18 +16,18 @@ use tokio_postgres::Row;
 const PARTS: &str = "with recursive parts(id, since) as (select to_regclass($1)::oid, '' \
                      union all select inhrelid, i.xmin::text from pg_inherits i join parts on inhparent = id)";
 
-pub(super) struct Published {
+pub(super) struct PublishedTable {
     /// With the column [`DELETED_FIELD`].
-    pub(super) relation: Relation,
-    pub(super) columns: Columns,
+    pub(super) relation: PgRelation,
+    pub(super) columns: CopyColumns,
     /// The tables that store the rows.
     pub(super) ids: Vec<u32>,
-    /// See [`Cursor::table`](runi_io::source::Cursor::table).
+    /// See [`FeedCursor::table`](runi_io::source::FeedCursor::table).
     pub(super) digest: String,
 }
 
 /// A table that stores rows.
-struct Part {
+struct LeafTable {
     id: u32,
     /// As in SQL.
     name: String,
@@ -40,7 +40,7 @@ struct Part {
     columns: Option<Vec<String>>,
 }
 
-impl Part {
+impl LeafTable {
     fn new(row: &Row) -> Result<Self, tokio_postgres::Error> {
         Ok(Self {
             id: row.try_get(0)?,
@@ -54,10 +54,10 @@ impl Part {
     }
 }
 
-impl Published {
+impl PublishedTable {
     pub(super) fn find(
-        session: &Session,
-        table: &Table,
+        session: &PgSession,
+        table: &PgTableName,
         spec: &SourceSpec<'_>,
     ) -> Result<Self, StorageError> {
         let Some(mut relation) = catalog::find(session, table)? else {
@@ -74,7 +74,7 @@ impl Published {
             return Err(problem(&NOT_PUBLISHED, session.address(), &why));
         }
 
-        let columns = Columns::new(
+        let columns = CopyColumns::new(
             spec,
             relation
                 .columns
@@ -101,7 +101,7 @@ impl Published {
         }
 
         // This comes first, because a published table without any identity refuses updates.
-        let fix = |part: &Part| format!("alter table {} replica identity full", part.name);
+        let fix = |part: &LeafTable| format!("alter table {} replica identity full", part.name);
         let fixes: Vec<String> = parts
             .iter()
             .filter(|part| !part.has_old_rows)
@@ -155,12 +155,12 @@ impl Published {
     /// What the publication leaves out of a table, and what to do.
     fn lacks(
         &self,
-        Part {
+        LeafTable {
             name,
             has_filter,
             columns,
             ..
-        }: &Part,
+        }: &LeafTable,
     ) -> Option<String> {
         let add = format!("alter publication {PUBLICATION} add table {name}");
         let Some(columns) = columns else {
@@ -184,7 +184,7 @@ impl Published {
 }
 
 /// The changes ignore the privileges on a table, so they must not show more than a `select`.
-fn check_privileges(session: &Session, table: &str) -> Result<(), StorageError> {
+fn check_privileges(session: &PgSession, table: &str) -> Result<(), StorageError> {
     let query = "select has_table_privilege(id, 'select'), row_security_active(id), quote_ident(current_user) from cast(to_regclass($1) as oid) id";
     let found = session.query(query, &[table])?;
     let user: String = first(session, &found, 2)?;
@@ -200,7 +200,7 @@ fn check_privileges(session: &Session, table: &str) -> Result<(), StorageError> 
     Err(problem(&NO_PRIVILEGE, session.address(), &why))
 }
 
-fn parts(session: &Session, table: &str) -> Result<Vec<Part>, StorageError> {
+fn parts(session: &PgSession, table: &str) -> Result<Vec<LeafTable>, StorageError> {
     let query = format!(
         "{PARTS} select id, format('%I.%I', nspname, relname), since, relkind = 'r' and relpersistence = 'p', relreplident = 'f', \
          rowfilter is not null, attnames::text[] from parts join pg_class c on c.oid = id join pg_namespace n on n.oid = relnamespace \
@@ -210,13 +210,13 @@ fn parts(session: &Session, table: &str) -> Result<Vec<Part>, StorageError> {
     session
         .query(query, &[table])?
         .iter()
-        .map(Part::new)
+        .map(LeafTable::new)
         .collect::<Result<_, _>>()
         .map_err(|error| session.failed(&error))
 }
 
 /// A text that changes if the table was out of the publication for a while.
-fn publication(session: &Session, table: &str) -> Result<String, StorageError> {
+fn publication(session: &PgSession, table: &str) -> Result<String, StorageError> {
     let query = format!(
         "{PARTS} select pubinsert and pubupdate and pubdelete and pubtruncate and not pubviaroot, concat_ws(' ', p.oid, p.xmin, \
          array(select oid from pg_publication_rel where prpubid = p.oid \

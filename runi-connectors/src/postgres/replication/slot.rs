@@ -3,14 +3,14 @@
 //! A slot has no place for a note. But the offsets of the log are multiples of eight, and Runi moves a slot to one byte before an offset.
 //! So an odd offset tells that outputs depend on a slot, and an even one that no snapshot was committed yet.
 
-use super::pgoutput::Decoder;
+use super::pgoutput::PgOutputDecoder;
 use super::{PUBLICATION, first, problem};
-use crate::postgres::Table;
-use crate::postgres::session::Session;
+use crate::postgres::PgTableName;
+use crate::postgres::session::PgSession;
 use futures::TryStreamExt;
 use runi_io::StorageError;
 use runi_io::runtime::wait;
-use runi_io::source::Bounds;
+use runi_io::source::FeedLimits;
 use runi_model::diagnostics::changes::{NO_DECODING, NO_PRIVILEGE, SLOT_GROWS, SLOT_IN_USE};
 use runi_model::text::bytes;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error, Row};
 
 /// How long another session may use the slot. That of a killed process ends when its query does.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A slot that keeps more bytes causes a warning.
 const LARGE: u64 = 1 << 30;
@@ -27,8 +27,8 @@ const LARGE: u64 = 1 << 30;
 const AHEAD: &str = "is ahead of the outputs. If another copy of the workspace runs this stream, give each an environment of its own. \
                      Otherwise the outputs were restored or deleted";
 
-pub(super) struct Slot {
-    session: Session,
+pub(super) struct ReplicationSlot {
+    session: PgSession,
     /// A scenario cannot choose it, so it cannot move or drop the slot of another program. It has only letters, digits and `_`.
     name: String,
     /// As in SQL.
@@ -56,9 +56,13 @@ pub(super) struct SlotLost {
     why: &'static str,
 }
 
-impl Slot {
+impl ReplicationSlot {
     /// Fails if the server cannot decode its log.
-    pub(super) fn new(session: Session, series: &str, table: &Table) -> Result<Self, StorageError> {
+    pub(super) fn new(
+        session: PgSession,
+        writer_id: &str,
+        table: &PgTableName,
+    ) -> Result<Self, StorageError> {
         let found = session.query(
             "select current_setting('wal_level'), pg_is_in_recovery(), quote_ident(current_user)",
             &[],
@@ -78,7 +82,7 @@ impl Slot {
             return Err(problem(&NO_DECODING, session.address(), &why));
         }
 
-        let words: String = series
+        let words: String = writer_id
             .chars()
             .map(|c| {
                 if c.is_ascii_alphanumeric() {
@@ -91,7 +95,7 @@ impl Slot {
             .collect();
         // Slots belong to the whole server, and its address may change.
         let database = session.address().rsplit('/').nth(1).unwrap_or_default();
-        let mark = blake3::hash(format!("{series}\0{database}\0{table}").as_bytes()).to_hex();
+        let mark = blake3::hash(format!("{writer_id}\0{database}\0{table}").as_bytes()).to_hex();
         let name = format!("runi_{words}_{}", mark.get(..12).unwrap_or_default());
         Ok(Self {
             user: first(&session, &found, 2)?,
@@ -212,7 +216,7 @@ impl Slot {
         if self.end()? <= confirmed {
             self.session.execute("select pg_current_xact_id()")?;
         }
-        while self.end()? <= confirmed && started.elapsed() < PATIENCE {
+        while self.end()? <= confirmed && started.elapsed() < SLOT_TIMEOUT {
             std::thread::sleep(Duration::from_millis(20));
         }
         Ok(self.end()?.max(confirmed))
@@ -229,9 +233,9 @@ impl Slot {
     pub(super) fn peek(
         &self,
         ids: &[u32],
-        bounds: Bounds,
-        new: &dyn Fn() -> Decoder,
-    ) -> Result<Decoder, StorageError> {
+        bounds: FeedLimits,
+        new: &dyn Fn() -> PgOutputDecoder,
+    ) -> Result<PgOutputDecoder, StorageError> {
         let ids = ids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
         // The rows of other tables stay on the server. The messages `D`, `I` and `U` begin with the ID of their table.
         let query = format!(
@@ -294,7 +298,7 @@ impl Slot {
             };
 
             let (code, why) = match error.code() {
-                Some(&SqlState::OBJECT_IN_USE) if started.elapsed() < PATIENCE => {
+                Some(&SqlState::OBJECT_IN_USE) if started.elapsed() < SLOT_TIMEOUT => {
                     std::thread::sleep(Duration::from_millis(100));
                     continue;
                 }

@@ -3,13 +3,13 @@
 //! The log has each value as the text of its type, such as `{1,2}` for an array. The server reads these texts again, and applies the expressions
 //! with which a snapshot reads the table. So a value is the same in both ways, whatever its type.
 
-use super::pgoutput::{Changed, push_value};
-use super::published::Published;
+use super::pgoutput::{ChangedTuple, push_value};
+use super::published::PublishedTable;
 use crate::common::transaction::refusal;
 use crate::postgres::catalog::TableColumn;
-use crate::postgres::session::Session;
+use crate::postgres::session::PgSession;
 use bytes::Bytes;
-use runi_formats::pgcopy::Encoding;
+use runi_formats::pgcopy::CopyEncoding;
 use runi_io::StorageError;
 use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec};
 use runi_model::ir::DELETED_FIELD;
@@ -20,7 +20,7 @@ use tokio_postgres::types::{FromSql, ToSql, Type};
 const ROWS: usize = 8192;
 
 /// Where the value of a column comes from.
-enum Origin {
+enum TupleValueSource {
     Unread,
     /// The index of its text in a changed row.
     Text(usize),
@@ -30,27 +30,27 @@ enum Origin {
 
 /// `None` if the server does not accept a value, for example because a domain has got a constraint since.
 pub(super) fn open(
-    session: &Session,
+    session: &PgSession,
     spec: &SourceSpec<'_>,
-    Published {
+    PublishedTable {
         relation, columns, ..
-    }: Published,
-    changed: &[Changed],
+    }: PublishedTable,
+    changed: &[ChangedTuple],
 ) -> Result<Option<OpenSource>, StorageError> {
     let (mut origins, mut encodings, mut converted) = (Vec::new(), Vec::new(), Vec::new());
     for (column, ty) in relation.columns.iter().zip(columns.types()) {
         let text = origins
             .iter()
-            .filter(|origin| !matches!(origin, Origin::Unread))
+            .filter(|origin| !matches!(origin, TupleValueSource::Unread))
             .count();
-        let (sql, encoding) = ty.map_or((String::new(), Encoding::Text), |ty| column.sent(ty));
+        let (sql, encoding) = ty.map_or((String::new(), CopyEncoding::Text), |ty| column.sent(ty));
         encodings.push(encoding);
         origins.push(match ty {
-            None => Origin::Unread,
-            Some(_) if column.is_text() => Origin::Text(text),
+            None => TupleValueSource::Unread,
+            Some(_) if column.is_text() => TupleValueSource::Text(text),
             Some(_) => {
                 converted.push((text, column, sql));
-                Origin::Converted(converted.len() - 1)
+                TupleValueSource::Converted(converted.len() - 1)
             }
         });
     }
@@ -88,10 +88,10 @@ pub(super) fn open(
             file.extend_from_slice(&(origins.len() as i16).to_be_bytes());
             for origin in &origins {
                 let value = match origin {
-                    Origin::Unread => None,
-                    Origin::Text(at) => row.get(*at).copied().flatten(),
-                    Origin::Converted(at) => result
-                        .try_get::<_, Option<Binary<'_>>>(*at)
+                    TupleValueSource::Unread => None,
+                    TupleValueSource::Text(at) => row.get(*at).copied().flatten(),
+                    TupleValueSource::Converted(at) => result
+                        .try_get::<_, Option<BinaryValue<'_>>>(*at)
                         .map_err(|error| session.failed(&error))?
                         .map(|value| value.0),
                 };
@@ -110,7 +110,7 @@ pub(super) fn open(
 }
 
 /// The texts of all columns that are read. That of [`DELETED_FIELD`] has the index `deleted`.
-fn texts(row: &Changed, deleted: usize) -> Vec<Option<&[u8]>> {
+fn texts(row: &ChangedTuple, deleted: usize) -> Vec<Option<&[u8]>> {
     let mut texts: Vec<Option<&[u8]>> = row.values.texts().collect();
     texts.insert(
         deleted.min(texts.len()),
@@ -136,9 +136,9 @@ fn query(converted: &[(usize, &TableColumn, String)]) -> String {
 }
 
 /// A value of any type, as the server sends it.
-struct Binary<'a>(&'a [u8]);
+struct BinaryValue<'a>(&'a [u8]);
 
-impl<'a> FromSql<'a> for Binary<'a> {
+impl<'a> FromSql<'a> for BinaryValue<'a> {
     fn from_sql(_: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {
         Ok(Self(raw))
     }

@@ -1,7 +1,7 @@
 //! A connection to a server.
 
 use crate::common::tls;
-use crate::sql::session::{DUPLICATE, EachRow, refused};
+use crate::sql::session::{DUPLICATE, RowCallback, refused};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, IoError, Opts, OptsBuilder, ServerError, SslOpts, Value};
 use runi_io::LATER;
@@ -29,14 +29,14 @@ const CONNECT: Duration = Duration::from_secs(15);
 /// How long a statement may take that does not depend on the number of rows.
 const ANSWER: Duration = Duration::from_secs(60);
 
-pub(super) struct Connection {
+pub(super) struct MySqlConnection {
     /// `None` after its end.
     conn: Option<Conn>,
     options: Opts,
     pub(super) is_mariadb: bool,
 }
 
-impl std::fmt::Debug for Connection {
+impl std::fmt::Debug for MySqlConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // The options contain the password.
         f.debug_struct("Connection").finish_non_exhaustive()
@@ -70,7 +70,7 @@ async fn within<T>(
         .map_err(failed)
 }
 
-impl Connection {
+impl MySqlConnection {
     pub(super) fn open(url: &str, password: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
         let invalid = |error: String| io::Error::new(ErrorKind::InvalidInput, error);
         let mut url = Url::parse(&url.replacen("mariadb://", "mysql://", 1))
@@ -157,7 +157,7 @@ impl Connection {
     }
 
     /// It is a prepared statement, because the server would round floats to six digits in the text of a result.
-    pub(super) fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
+    pub(super) fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
         let conn = self.conn()?;
         let result = wait(async move {
             let mut rows = conn.exec_iter(sql, ()).await.map_err(failed)?;
@@ -182,7 +182,7 @@ impl Connection {
     }
 }
 
-impl Drop for Connection {
+impl Drop for MySqlConnection {
     fn drop(&mut self) {
         let Some(mut conn) = self.conn.take() else {
             return;

@@ -3,11 +3,11 @@
 mod connection;
 
 use super::session::{
-    Access, Column, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values,
-    create_rows, list, number, texts,
+    ColumnDomain, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation, SqlSession,
+    StagedColumn, StagedRows, create_rows, list, number, texts,
 };
-use super::values::{self, Value};
-use connection::Connection;
+use super::values::{self, BoundValue};
+use connection::MySqlConnection;
 use runi_model::ir::TableName;
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
@@ -23,19 +23,19 @@ const INSERT_BYTES: usize = 1 << 20;
 const INSTANT: &str = "datetime(6) comment 'UTC'";
 
 #[derive(Debug)]
-pub(super) struct MySql(Connection);
+pub(super) struct MySql(MySqlConnection);
 
 impl MySql {
     pub(super) fn open(
         url: &str,
         password: Option<Zeroizing<Vec<u8>>>,
-        access: Access,
+        access: SessionAccess,
     ) -> io::Result<Self> {
-        let mut connection = Connection::open(url, password)?;
+        let mut connection = MySqlConnection::open(url, password)?;
         connection.execute(match access {
-            Access::Read => "set transaction isolation level repeatable read; start transaction read only, with consistent snapshot",
+            SessionAccess::Read => "set transaction isolation level repeatable read; start transaction read only, with consistent snapshot",
             // After it has got the lock of a table, a load has to see all earlier ones.
-            Access::Write => "set session transaction isolation level read committed; start transaction",
+            SessionAccess::Write => "set session transaction isolation level read committed; start transaction",
         })?;
         Ok(Self(connection))
     }
@@ -61,20 +61,20 @@ fn column(
         collation,
         comment,
     ]: [String; 8],
-) -> Column {
+) -> RelationColumn {
     let is_instant = kind == "timestamp" || kind == "datetime" && comment == "UTC";
     let values = match kind.as_str() {
-        _ if is_instant => Values::Instants,
-        "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => Values::Integers,
-        "date" => Values::Dates,
-        "datetime" => Values::LocalTimes,
-        _ => Values::Other,
+        _ if is_instant => ColumnDomain::Instants,
+        "tinyint" | "smallint" | "mediumint" | "int" | "bigint" => ColumnDomain::Integers,
+        "date" => ColumnDomain::Dates,
+        "datetime" => ColumnDomain::LocalTimes,
+        _ => ColumnDomain::Other,
     };
 
     let (ty, declared) = match values {
         _ if whole == "tinyint(1)" => (whole, "boolean".to_owned()),
         // The number after the name of an integer only tells how to display it.
-        Values::Integers => {
+        ColumnDomain::Integers => {
             let ty = format!(
                 "{kind}{}",
                 if whole.contains("unsigned") {
@@ -85,7 +85,7 @@ fn column(
             );
             (ty.clone(), ty)
         }
-        Values::Instants => (
+        ColumnDomain::Instants => (
             if whole == "datetime(6)" {
                 INSTANT.to_owned()
             } else {
@@ -107,7 +107,7 @@ fn column(
     };
 
     let extra = extra.to_ascii_lowercase();
-    Column {
+    RelationColumn {
         name,
         ty,
         declared,
@@ -122,12 +122,12 @@ fn column(
     }
 }
 
-impl Session for MySql {
+impl SqlSession for MySql {
     fn execute(&mut self, sql: &str) -> io::Result<()> {
         self.0.execute(sql)
     }
 
-    fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
+    fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
         self.0.query(sql, each)
     }
 
@@ -165,11 +165,11 @@ impl Session for MySql {
             width = row.len();
             for value in row {
                 let value = match *value {
-                    Value::Null => mysql_async::Value::NULL,
-                    Value::Integer(value) => value.into(),
-                    Value::Float(value) => value.into(),
-                    Value::Text(text) => text.into(),
-                    Value::Bytes(bytes) => bytes.into(),
+                    BoundValue::Null => mysql_async::Value::NULL,
+                    BoundValue::Integer(value) => value.into(),
+                    BoundValue::Float(value) => value.into(),
+                    BoundValue::Text(text) => text.into(),
+                    BoundValue::Bytes(bytes) => bytes.into(),
                 };
                 bytes += value.bin_len() as usize;
                 waiting.push(value);
@@ -203,7 +203,7 @@ impl Session for MySql {
             .collect())
     }
 
-    fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
+    fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>> {
         let about = format!(
             "where table_schema = database() and table_name = {}",
             literal(&table.name)
@@ -232,17 +232,17 @@ impl Session for MySql {
             .collect();
 
         let why = "it is a view, or a table without transactions, so a failed run could not be undone; write to a table with `engine = InnoDB`";
-        let mut relation = Relation {
+        let mut relation = SqlRelation {
             columns,
             primary_key,
             is_read_only: (transactions != "YES").then_some(why),
-            ..Relation::default()
+            ..SqlRelation::default()
         };
         relation.add_unique(&indexes);
         Ok(Some(relation))
     }
 
-    fn follower(&mut self, table: &TableName) -> io::Result<Option<String>> {
+    fn cascading_table(&mut self, table: &TableName) -> io::Result<Option<String>> {
         let query = format!(
             "select table_name from information_schema.referential_constraints where \
              unique_constraint_schema = database() and referenced_table_name = {} and delete_rule not in ('NO ACTION', 'RESTRICT')",
@@ -310,11 +310,11 @@ impl Session for MySql {
         format!("drop temporary table {table}")
     }
 
-    fn selected(&self, column: &Column) -> io::Result<String> {
+    fn selected(&self, column: &RelationColumn) -> io::Result<String> {
         let name = quote_name(&column.name);
         // As texts, zero dates and times of more than a day are quarantined like other invalid cells.
         Ok(match column.values {
-            Values::Instants => format!("concat({name}, 'Z')"),
+            ColumnDomain::Instants => format!("concat({name}, 'Z')"),
             _ if column.ty.starts_with("date") || column.ty.starts_with("time") => {
                 format!("cast({name} as char)")
             }
@@ -323,7 +323,12 @@ impl Session for MySql {
         })
     }
 
-    fn equal(&self, Column { collation, .. }: &Column, left: &str, right: &str) -> String {
+    fn equal(
+        &self,
+        RelationColumn { collation, .. }: &RelationColumn,
+        left: &str,
+        right: &str,
+    ) -> String {
         let Some((charset, _)) = collation.split_once('_') else {
             return format!("{left} = {right}");
         };
@@ -333,8 +338,8 @@ impl Session for MySql {
         )
     }
 
-    fn fingerprint(&self, columns: &[&Column]) -> String {
-        let part = |column: &&Column| {
+    fn fingerprint(&self, columns: &[&RelationColumn]) -> String {
+        let part = |column: &&RelationColumn| {
             format!(
                 "coalesce(sha2(cast({} as binary), 256), '')",
                 quote_name(&column.name)

@@ -1,6 +1,6 @@
 //! A session in the protocol that the drivers of Snowflake speak: JSON over HTTPS.
 
-use super::http::{Http, RequestKind, invalid_answer};
+use super::http::{RequestKind, SnowflakeHttp, invalid_answer};
 use super::login;
 use crate::sql::session::refused;
 use runi_io::LATER;
@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// What the server does with a text.
 #[derive(Clone, Copy)]
-pub(super) enum Task {
+pub(super) enum StatementMode {
     Run,
     /// It checks the names, the types and the privileges, and changes nothing.
     Compile,
@@ -42,7 +42,7 @@ pub(super) enum Task {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Answer {
+pub(super) struct SnowflakeResponse {
     #[serde(default)]
     pub(super) success: bool,
     code: Option<String>,
@@ -51,19 +51,19 @@ pub(super) struct Answer {
     data: Value,
 }
 
-struct Tokens {
+struct SessionTokens {
     session: Zeroizing<String>,
     /// It gets a new token for the session, which is needed each hour.
     master: Zeroizing<String>,
 }
 
-pub(super) struct Client {
-    pub(super) http: Http,
-    tokens: Mutex<Tokens>,
+pub(super) struct SnowflakeClient {
+    pub(super) http: SnowflakeHttp,
+    tokens: Mutex<SessionTokens>,
     statements: AtomicU64,
 }
 
-impl std::fmt::Debug for Client {
+impl std::fmt::Debug for SnowflakeClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Client").finish_non_exhaustive()
     }
@@ -75,16 +75,16 @@ pub(super) fn text<'a>(object: &'a Value, key: &str) -> &'a str {
 }
 
 /// A request to the server. Without a body, it is a `GET`.
-struct Call<'a> {
+struct SnowflakeRequest<'a> {
     url: Url,
     body: Option<&'a Value>,
     accept: &'static str,
     kind: RequestKind,
 }
 
-impl<'a> Call<'a> {
+impl<'a> SnowflakeRequest<'a> {
     fn new(
-        http: &Http,
+        http: &SnowflakeHttp,
         path: &str,
         settings: &[(&str, &str)],
         body: Option<&'a Value>,
@@ -103,7 +103,7 @@ impl<'a> Call<'a> {
     }
 
     /// Each try has the same `requestId`, by which the server knows that it must not run a statement twice.
-    fn send(&self, http: &Http, token: Option<&str>) -> io::Result<Answer> {
+    fn send(&self, http: &SnowflakeHttp, token: Option<&str>) -> io::Result<SnowflakeResponse> {
         let body = Zeroizing::new(self.body.map(Value::to_string).unwrap_or_default());
         let start = chrono::Utc::now().timestamp_millis().to_string();
         let answer = http.send(self.kind, |earlier| {
@@ -132,10 +132,10 @@ impl<'a> Call<'a> {
     }
 }
 
-impl Client {
+impl SnowflakeClient {
     pub(super) fn open(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
         let (http, body, id) = (
-            Http::new(url)?,
+            SnowflakeHttp::new(url)?,
             login::body(url, secret)?,
             Uuid::new_v4().to_string(),
         );
@@ -145,12 +145,12 @@ impl Client {
         ];
         settings.extend(url.warehouse.as_deref().map(|name| ("warehouse", name)));
         settings.extend(url.role.as_deref().map(|name| ("roleName", name)));
-        let call = Call {
+        let call = SnowflakeRequest {
             kind: RequestKind::Login,
-            ..Call::new(&http, "/session/v1/login-request", &settings, Some(&body))?
+            ..SnowflakeRequest::new(&http, "/session/v1/login-request", &settings, Some(&body))?
         };
 
-        let Answer {
+        let SnowflakeResponse {
             success,
             message,
             data,
@@ -164,7 +164,7 @@ impl Client {
             )));
         }
 
-        let tokens = Tokens {
+        let tokens = SessionTokens {
             session: text(&data, "token").to_owned().into(),
             master: text(&data, "masterToken").to_owned().into(),
         };
@@ -189,7 +189,7 @@ impl Client {
     }
 
     /// Sends a request of the session. If its token has expired, the request is sent again with a new one.
-    fn call(&self, call: &Call<'_>) -> io::Result<Answer> {
+    fn call(&self, call: &SnowflakeRequest<'_>) -> io::Result<SnowflakeResponse> {
         let used = runi_model::lock(&self.tokens).session.clone();
         let answer = call.send(&self.http, Some(used.as_str()))?;
         if answer.code.as_deref() != Some(TOKEN_EXPIRED) {
@@ -202,9 +202,9 @@ impl Client {
                 json!({"oldSessionToken": used.as_str(), "requestType": "RENEW"}),
                 Uuid::new_v4().to_string(),
             );
-            let renewal = Call {
+            let renewal = SnowflakeRequest {
                 kind: call.kind,
-                ..Call::new(
+                ..SnowflakeRequest::new(
                     &self.http,
                     "/session/token-request",
                     &[("requestId", &id)],
@@ -229,9 +229,9 @@ impl Client {
     pub(super) fn ask(
         &self,
         sql: &str,
-        task: Task,
+        task: StatementMode,
         interrupt: Option<&AtomicBool>,
-    ) -> io::Result<Answer> {
+    ) -> io::Result<SnowflakeResponse> {
         let id = Uuid::new_v4().to_string();
         let Some(interrupt) = interrupt else {
             return self.wait_for(sql, task, &id);
@@ -264,8 +264,8 @@ impl Client {
         }
     }
 
-    fn wait_for(&self, sql: &str, task: Task, id: &str) -> io::Result<Answer> {
-        let parameters = if let Task::RunSeveral(count) = task {
+    fn wait_for(&self, sql: &str, task: StatementMode, id: &str) -> io::Result<SnowflakeResponse> {
+        let parameters = if let StatementMode::RunSeveral(count) = task {
             json!({"MULTI_STATEMENT_COUNT": count})
         } else {
             json!({})
@@ -273,19 +273,19 @@ impl Client {
         let body = json!({
             "sqlText": with_plain_backslashes(sql),
             "asyncExec": false,
-            "describeOnly": matches!(task, Task::Compile),
+            "describeOnly": matches!(task, StatementMode::Compile),
             "sequenceId": self.statements.fetch_add(1, Relaxed) + 1,
             "parameters": parameters,
         });
-        let accept = if matches!(task, Task::Put) {
+        let accept = if matches!(task, StatementMode::Put) {
             JSON
         } else {
             RESULTS
         };
 
-        let mut answer = self.call(&Call {
+        let mut answer = self.call(&SnowflakeRequest {
             accept,
-            ..Call::new(
+            ..SnowflakeRequest::new(
                 &self.http,
                 "/queries/v1/query-request",
                 &[("requestId", id)],
@@ -299,9 +299,9 @@ impl Client {
             .is_some_and(|code| IN_PROGRESS.contains(&code))
         {
             std::thread::sleep(PAUSE);
-            answer = self.call(&Call {
+            answer = self.call(&SnowflakeRequest {
                 accept,
-                ..Call::new(&self.http, text(&answer.data, "getResultUrl"), &[], None)?
+                ..SnowflakeRequest::new(&self.http, text(&answer.data, "getResultUrl"), &[], None)?
             })?;
         }
         Ok(answer)
@@ -309,30 +309,32 @@ impl Client {
 
     /// Runs a statement, and returns the description of its result.
     pub(super) fn run(&self, sql: &str) -> io::Result<Value> {
-        self.ask(sql, Task::Run, None)?.data()
+        self.ask(sql, StatementMode::Run, None)?.data()
     }
 
     /// Sends a request whose failure does no harm.
     fn tell(&self, path: &str, settings: &[(&str, &str)], body: &Value) {
-        if let Err(error) = Call::new(&self.http, path, settings, Some(body)).and_then(|call| {
-            self.call(&Call {
-                kind: RequestKind::Cleanup,
-                ..call
+        if let Err(error) =
+            SnowflakeRequest::new(&self.http, path, settings, Some(body)).and_then(|call| {
+                self.call(&SnowflakeRequest {
+                    kind: RequestKind::Cleanup,
+                    ..call
+                })
             })
-        }) {
+        {
             tracing::debug!(%error, path, "the server ends the statement or the session later");
         }
     }
 }
 
-impl Drop for Client {
+impl Drop for SnowflakeClient {
     /// The end of the session removes its temporary tables, and undoes a transaction that has failed.
     fn drop(&mut self) {
         self.tell("/session", &[("delete", "true")], &json!({}));
     }
 }
 
-impl Answer {
+impl SnowflakeResponse {
     pub(super) fn is_missing(&self) -> bool {
         self.code.as_deref() == Some(DOES_NOT_EXIST)
     }

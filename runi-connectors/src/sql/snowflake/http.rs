@@ -22,7 +22,7 @@ const AMBIGUOUS_RETRIES: u32 = 4;
 /// The most bytes of an answer. The server cuts results into chunks of at most 160 MB.
 pub(super) const MAX_BYTES: u64 = 1 << 30;
 
-pub(super) struct Http {
+pub(super) struct SnowflakeHttp {
     agent: ureq::Agent,
     /// The scheme and the server.
     pub(super) base: String,
@@ -62,7 +62,7 @@ impl RequestKind {
     }
 }
 
-impl Http {
+impl SnowflakeHttp {
     pub(super) fn new(url: &SnowflakeUrl) -> io::Result<Self> {
         let secure = format!("https://{}", url.server);
         let is_local = Url::parse(&secure).is_ok_and(|url| is_loopback(&url));

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use pkcs8::PrivateKeyInfoRef;
-use runi_model::ir::{Authenticator, SnowflakeUrl};
+use runi_model::ir::{SnowflakeAuthenticator, SnowflakeUrl};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
@@ -35,19 +35,19 @@ pub(super) fn body(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io
 
     // A private key never leaves this process, whatever the address says.
     let authenticator = if secret.contains("PRIVATE KEY") {
-        Authenticator::KeyPair
+        SnowflakeAuthenticator::KeyPair
     } else {
         url.authenticator
     };
     let (authenticator, name, proof) = match authenticator {
-        Authenticator::Password => ("SNOWFLAKE", "PASSWORD", secret.to_string()),
-        Authenticator::KeyPair => ("SNOWFLAKE_JWT", "TOKEN", signed_token(url, &secret)?),
-        Authenticator::AccessToken => (
+        SnowflakeAuthenticator::Password => ("SNOWFLAKE", "PASSWORD", secret.to_string()),
+        SnowflakeAuthenticator::KeyPair => ("SNOWFLAKE_JWT", "TOKEN", signed_token(url, &secret)?),
+        SnowflakeAuthenticator::AccessToken => (
             "PROGRAMMATIC_ACCESS_TOKEN",
             "TOKEN",
             secret.trim().to_owned(),
         ),
-        Authenticator::OAuth => ("OAUTH", "TOKEN", secret.trim().to_owned()),
+        SnowflakeAuthenticator::OAuth => ("OAUTH", "TOKEN", secret.trim().to_owned()),
     };
 
     Ok(json!({"data": {

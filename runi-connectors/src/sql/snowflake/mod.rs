@@ -15,10 +15,11 @@ mod types;
 mod upload;
 
 use super::session::{
-    Column, EachRow, LOAD, ROWS, Relation, Session, StagedColumn, StagedRows, number, texts,
+    LOAD, ROWS, RelationColumn, RowCallback, SqlRelation, SqlSession, StagedColumn, StagedRows,
+    number, texts,
 };
-use super::site::Address;
-use client::{Client, Task, text};
+use super::site::TableAddress;
+use client::{SnowflakeClient, StatementMode, text};
 use runi_io::LATER;
 use runi_model::ir::{SnowflakeUrl, TableName};
 use runi_model::sql::literal;
@@ -35,10 +36,10 @@ const VERSIONS: &str = "runi_versions";
 const OVERTAKEN: &str = "runi_overtaken";
 
 #[derive(Debug)]
-pub(super) struct Snowflake {
-    client: Client,
+pub(super) struct SnowflakeSession {
+    client: SnowflakeClient,
     /// The versions of the tables that this session loads.
-    held: Vec<Held>,
+    held: Vec<HeldVersion>,
     /// The statements that wait for the commit.
     changes: Vec<String>,
     /// The schema with the temporary tables of the session, as in SQL.
@@ -46,7 +47,7 @@ pub(super) struct Snowflake {
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Held {
+struct HeldVersion {
     /// The table [`VERSIONS`] of its schema, as in SQL.
     versions: String,
     /// The condition for its row there.
@@ -54,7 +55,7 @@ struct Held {
     version: i64,
 }
 
-impl Held {
+impl HeldVersion {
     /// The statement that waits for other loads of the schema, and then counts this one or fails. No key is enforced, so two sessions may
     /// both have added the row. The later one can have a lower version.
     fn guard(&self) -> String {
@@ -76,18 +77,18 @@ fn upper(name: &str) -> String {
     quote_name(&name.to_ascii_uppercase())
 }
 
-impl Snowflake {
+impl SnowflakeSession {
     pub(super) fn open(url: &str, secret: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
         let url = SnowflakeUrl::parse(url).ok_or(ErrorKind::InvalidInput)?;
         Ok(Self {
-            client: Client::open(&url, secret)?,
+            client: SnowflakeClient::open(&url, secret)?,
             held: Vec::new(),
             changes: Vec::new(),
             home: None,
         })
     }
 
-    fn read(&self, result: &Value, each: &mut EachRow<'_>) -> io::Result<()> {
+    fn read(&self, result: &Value, each: &mut RowCallback<'_>) -> io::Result<()> {
         let is_exact = |column: &Value| ["text", "fixed"].contains(&text(column, "type"));
         if !result::is_arrow(result) && !result::items(result, "rowtype").iter().all(is_exact) {
             return Err(io::Error::other(
@@ -127,14 +128,14 @@ impl Snowflake {
     }
 }
 
-impl Session for Snowflake {
+impl SqlSession for SnowflakeSession {
     fn execute(&mut self, sql: &str) -> io::Result<()> {
-        self.client.ask(sql, Task::Compile, None)?.data()?;
+        self.client.ask(sql, StatementMode::Compile, None)?.data()?;
         self.changes.push(sql.to_owned());
         Ok(())
     }
 
-    fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
+    fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
         self.read(&self.client.run(sql)?, each)
     }
 
@@ -142,10 +143,13 @@ impl Session for Snowflake {
         &mut self,
         sql: &str,
         interrupt: &AtomicBool,
-        each: &mut EachRow<'_>,
+        each: &mut RowCallback<'_>,
     ) -> io::Result<()> {
         self.read(
-            &self.client.ask(sql, Task::Run, Some(interrupt))?.data()?,
+            &self
+                .client
+                .ask(sql, StatementMode::Run, Some(interrupt))?
+                .data()?,
             each,
         )
     }
@@ -171,9 +175,9 @@ impl Session for Snowflake {
         all.push("commit".to_owned());
         // Emulators take only one statement at a time.
         let (requests, task) = if self.client.http.is_local {
-            (all, Task::Run)
+            (all, StatementMode::Run)
         } else {
-            (vec![all.join(";\n")], Task::RunSeveral(all.len()))
+            (vec![all.join(";\n")], StatementMode::RunSeveral(all.len()))
         };
 
         for sql in requests {
@@ -197,7 +201,7 @@ impl Session for Snowflake {
         Ok(())
     }
 
-    fn hold(&mut self, address: &Address) -> io::Result<bool> {
+    fn hold(&mut self, address: &TableAddress) -> io::Result<bool> {
         let own = address.own(VERSIONS);
         let (versions, target) = (self.name(&own), literal(&address.target()));
         if self.describe(&own)?.is_none() {
@@ -225,24 +229,24 @@ impl Session for Snowflake {
             )?;
         }
 
-        let held = Held {
+        let held = HeldVersion {
             versions,
             row,
             version: version.unwrap_or(0),
         };
         self.client
-            .ask(&held.guard(), Task::Compile, None)?
+            .ask(&held.guard(), StatementMode::Compile, None)?
             .data()?;
         self.held.push(held);
         Ok(true)
     }
 
     fn is_held(&self) -> String {
-        let newer = |Held {
+        let newer = |HeldVersion {
                          versions,
                          row,
                          version,
-                     }: &Held| {
+                     }: &HeldVersion| {
             format!("not exists (select 1 from {versions} where {row} and version > {version})")
         };
         self.held.last().map_or_else(|| "true".to_owned(), newer)
@@ -280,7 +284,7 @@ impl Session for Snowflake {
 
         let run = |sql: String| {
             self.client
-                .ask(&sql, Task::Run, Some(rows.interrupt))?
+                .ask(&sql, StatementMode::Run, Some(rows.interrupt))?
                 .data()
         };
         if sent > 0 {
@@ -333,10 +337,10 @@ impl Session for Snowflake {
     }
 
     /// Unlike a query of `information_schema`, these statements need no warehouse.
-    fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
+    fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>> {
         let answer = self.client.ask(
             &format!("describe table {}", self.name(table)),
-            Task::Run,
+            StatementMode::Run,
             None,
         )?;
         if answer.is_missing() {
@@ -348,10 +352,10 @@ impl Session for Snowflake {
             &answer.data()?,
             ["name", "type", "kind", "null?", "default"],
         )?;
-        let mut relation = Relation {
+        let mut relation = SqlRelation {
             columns: columns.into_iter().map(types::column).collect(),
             keys_are_hints: true,
-            ..Relation::default()
+            ..SqlRelation::default()
         };
 
         if !table.name.starts_with("runi_") {
@@ -373,7 +377,7 @@ impl Session for Snowflake {
         types::of(ty)
     }
 
-    fn selected(&self, column: &Column) -> io::Result<String> {
+    fn selected(&self, column: &RelationColumn) -> io::Result<String> {
         let name = if column.name == LOAD {
             LOAD.to_owned()
         } else {
@@ -389,15 +393,15 @@ impl Session for Snowflake {
         })
     }
 
-    fn equal(&self, column: &Column, left: &str, right: &str) -> String {
+    fn equal(&self, column: &RelationColumn, left: &str, right: &str) -> String {
         if column.collation.is_empty() {
             return format!("{left} = {right}");
         }
         format!("collate({left}, 'utf8') = collate(to_varchar({right}), 'utf8')")
     }
 
-    fn fingerprint(&self, columns: &[&Column]) -> String {
-        let part = |column: &&Column| {
+    fn fingerprint(&self, columns: &[&RelationColumn]) -> String {
+        let part = |column: &&RelationColumn| {
             format!(
                 "coalesce(sha2(to_varchar({})), '')",
                 quote_name(&column.name)

@@ -3,8 +3,8 @@
 
 use super::cells;
 use super::client::text;
-use super::http::{Http, MAX_BYTES, RequestKind, invalid_answer};
-use crate::sql::session::EachRow;
+use super::http::{MAX_BYTES, RequestKind, SnowflakeHttp, invalid_answer};
+use crate::sql::session::RowCallback;
 use arrow::array::{Array, RecordBatch};
 use arrow::buffer::Buffer;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema};
@@ -36,7 +36,7 @@ pub(super) fn items<'a>(object: &'a Value, key: &str) -> &'a [Value] {
 
 /// The rows of a small result, with the cells of these columns. Null is an empty text.
 pub(super) fn named<const N: usize>(
-    http: &Http,
+    http: &SnowflakeHttp,
     result: &Value,
     names: [&str; N],
 ) -> io::Result<Vec<[String; N]>> {
@@ -60,7 +60,11 @@ pub(super) fn is_arrow(result: &Value) -> bool {
     text(result, "queryResultFormat").eq_ignore_ascii_case("arrow")
 }
 
-pub(super) fn each_row(http: &Http, result: &Value, each: &mut EachRow<'_>) -> io::Result<()> {
+pub(super) fn each_row(
+    http: &SnowflakeHttp,
+    result: &Value,
+    each: &mut RowCallback<'_>,
+) -> io::Result<()> {
     let columns = items(result, "rowtype");
     let mut rows = if is_arrow(result) {
         of_arrow(
@@ -109,7 +113,7 @@ pub(super) fn each_row(http: &Http, result: &Value, each: &mut EachRow<'_>) -> i
 }
 
 /// The address is signed, so the store needs only the key of the chunk, and never the token of the session.
-fn download(http: &Http, result: &Value, chunk: &Value) -> io::Result<Vec<u8>> {
+fn download(http: &SnowflakeHttp, result: &Value, chunk: &Value) -> io::Result<Vec<u8>> {
     let url = http.address(text(chunk, "url"))?;
     let headers = result
         .get("chunkHeaders")
@@ -150,7 +154,7 @@ fn unpacked(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
 }
 
 /// Returns the number of rows.
-fn of_json(rows: &[Value], each: &mut EachRow<'_>) -> io::Result<usize> {
+fn of_json(rows: &[Value], each: &mut RowCallback<'_>) -> io::Result<usize> {
     for row in rows {
         let cells = row.as_array().ok_or_else(invalid_answer)?;
         each(
@@ -164,7 +168,7 @@ fn of_json(rows: &[Value], each: &mut EachRow<'_>) -> io::Result<usize> {
 }
 
 /// Returns the number of rows. `columns` are their descriptions.
-fn of_arrow(bytes: Vec<u8>, columns: &[Value], each: &mut EachRow<'_>) -> io::Result<usize> {
+fn of_arrow(bytes: Vec<u8>, columns: &[Value], each: &mut RowCallback<'_>) -> io::Result<usize> {
     let mut rows = 0;
     for batch in batches(&Buffer::from_vec(bytes)).ok_or_else(invalid_answer)? {
         let converted = |(values, column)| {

@@ -1,6 +1,6 @@
 //! The types of columns. New ones are those that `runi contract export --dialect snowflake` writes, under the names that the server reports.
 
-use crate::sql::session::{Column, LOAD, StagedColumn, Values};
+use crate::sql::session::{ColumnDomain, LOAD, RelationColumn, StagedColumn};
 use runi_model::types::{DataType, TimeUnit};
 
 /// The type of all columns with semi-structured values.
@@ -44,7 +44,7 @@ pub(super) fn of(ty: &DataType) -> String {
 }
 
 /// A row of `describe table`.
-pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> Column {
+pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> RelationColumn {
     let ty = ty.to_ascii_lowercase();
     let (ty, collation) = ty.split_once(" collate ").unwrap_or((&ty, ""));
     let (base, size) = ty
@@ -62,14 +62,14 @@ pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> Column
         _ => (ty, ty),
     };
     let values = match base {
-        "number" if size.ends_with(",0") => Values::Integers,
-        "date" => Values::Dates,
-        "timestamp_ntz" => Values::LocalTimes,
-        "timestamp_ltz" | "timestamp_tz" => Values::Instants,
-        _ => Values::Other,
+        "number" if size.ends_with(",0") => ColumnDomain::Integers,
+        "date" => ColumnDomain::Dates,
+        "timestamp_ntz" => ColumnDomain::LocalTimes,
+        "timestamp_ltz" | "timestamp_tz" => ColumnDomain::Instants,
+        _ => ColumnDomain::Other,
     };
 
-    Column {
+    RelationColumn {
         name: if name.eq_ignore_ascii_case(LOAD) {
             LOAD.to_owned()
         } else {

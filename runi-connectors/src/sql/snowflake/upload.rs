@@ -2,10 +2,10 @@
 //!
 //! `put` only tells where a file has to go. The client encrypts it, and sends it to the store of the cloud in which the account is.
 
-use super::client::{Client, Task, text};
-use super::http::{Http, RequestKind, invalid_answer};
+use super::client::{SnowflakeClient, StatementMode, text};
+use super::http::{RequestKind, SnowflakeHttp, invalid_answer};
 use crate::sql::session::{StagedColumn, StagedRows};
-use crate::sql::values::{self, Value as Cell};
+use crate::sql::values::{self, BoundValue as Cell};
 use aes::cipher::block_padding::Pkcs7;
 use aes::cipher::consts::U16;
 use aes::cipher::{BlockCipherEncrypt, BlockModeEncrypt, KeyInit, KeyIvInit};
@@ -29,7 +29,7 @@ const BLOCK: usize = 16;
 
 /// Uploads the rows for `table`, and returns their number. The key of each value is `c` and the index of its column.
 pub(super) fn rows(
-    client: &Client,
+    client: &SnowflakeClient,
     table: &str,
     rows: &StagedRows<'_>,
     columns: &[StagedColumn<'_>],
@@ -45,7 +45,9 @@ pub(super) fn rows(
         );
         send(
             &client.http,
-            &client.ask(&sql, Task::Put, Some(rows.interrupt))?.data()?,
+            &client
+                .ask(&sql, StatementMode::Put, Some(rows.interrupt))?
+                .data()?,
             &name,
             packed.finish()?,
         )
@@ -84,7 +86,7 @@ pub(super) fn rows(
 }
 
 /// What the server needs to decrypt a file. The store keeps it beside the file.
-struct Envelope {
+struct EncryptionEnvelope {
     /// The key of the file, encrypted with that of the stage, in Base64.
     key: String,
     iv: String,
@@ -93,7 +95,7 @@ struct Envelope {
 }
 
 /// Encrypts a file with a new key. The algorithms are those that the server expects.
-fn encrypt(material: &Value, file: &mut Vec<u8>) -> io::Result<Envelope> {
+fn encrypt(material: &Value, file: &mut Vec<u8>) -> io::Result<EncryptionEnvelope> {
     fn with<C: BlockCipherEncrypt<BlockSize = U16> + KeyInit>(
         master: &[u8],
         key: &mut Vec<u8>,
@@ -141,14 +143,14 @@ fn encrypt(material: &Value, file: &mut Vec<u8>) -> io::Result<Envelope> {
         .get("smkId")
         .map(|id| id.as_str().map_or_else(|| id.to_string(), str::to_owned));
     let material = json!({"queryId": text(material, "queryId"), "smkId": id, "keySize": (master.len() * 8).to_string()});
-    Ok(Envelope {
+    Ok(EncryptionEnvelope {
         key: BASE64_STANDARD.encode(key.as_slice()),
         iv: BASE64_STANDARD.encode(iv),
         material: material.to_string(),
     })
 }
 
-impl Envelope {
+impl EncryptionEnvelope {
     /// The names and the values of the metadata, for S3 or for the other stores.
     fn metadata(self, is_s3: bool) -> Vec<(&'static str, String)> {
         if is_s3 {
@@ -173,7 +175,7 @@ impl Envelope {
 }
 
 /// Where a file goes, and what the store needs apart from its metadata.
-struct Destination {
+struct UploadDestination {
     url: String,
     /// The start of the headers with metadata.
     prefix: &'static str,
@@ -184,7 +186,7 @@ struct Destination {
     credential: Option<AwsCredential>,
 }
 
-fn destination(stage: &Value, name: &str) -> io::Result<Destination> {
+fn destination(stage: &Value, name: &str) -> io::Result<UploadDestination> {
     let secret = |name: &str| {
         stage
             .get("creds")
@@ -199,7 +201,7 @@ fn destination(stage: &Value, name: &str) -> io::Result<Destination> {
             .trim_start_matches("https://")
             .trim_end_matches('/'),
     );
-    let of_google = |url, header| Destination {
+    let of_google = |url, header| UploadDestination {
         url,
         prefix: "x-goog-meta-",
         digest: "sfc-digest",
@@ -228,7 +230,7 @@ fn destination(stage: &Value, name: &str) -> io::Result<Destination> {
                 return Err(invalid_answer());
             }
             let url = format!("https://{bucket}.{host}/{path}");
-            Destination {
+            UploadDestination {
                 url,
                 prefix: "x-amz-meta-",
                 digest: "sfc-digest",
@@ -246,7 +248,7 @@ fn destination(stage: &Value, name: &str) -> io::Result<Destination> {
                 secret("AZURE_SAS_TOKEN").trim_start_matches('?')
             );
             let header = Some(("x-ms-blob-type", "BlockBlob".to_owned()));
-            Destination {
+            UploadDestination {
                 url,
                 prefix: "x-ms-meta-",
                 digest: "sfcdigest",
@@ -285,9 +287,9 @@ fn destination(stage: &Value, name: &str) -> io::Result<Destination> {
 }
 
 /// `answer` is that of the `put`.
-fn send(http: &Http, answer: &Value, name: &str, mut file: Vec<u8>) -> io::Result<()> {
+fn send(http: &SnowflakeHttp, answer: &Value, name: &str, mut file: Vec<u8>) -> io::Result<()> {
     let stage = answer.get("stageInfo").ok_or_else(invalid_answer)?;
-    let Destination {
+    let UploadDestination {
         url,
         prefix,
         digest,

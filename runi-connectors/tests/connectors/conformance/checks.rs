@@ -6,8 +6,8 @@ use arrow::buffer::BooleanBuffer;
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Int64Type};
 use runi_io::StorageError;
-use runi_io::connector::{DeliveryGuarantee, ErasureFilter, ErasureSpec, Sifted};
-use runi_io::sink::{Batch, Ending, NO_POSITION, NewPosition, PositionChange};
+use runi_io::connector::{DeliveryGuarantee, ErasureFilter, ErasureSpec, RowMatches};
+use runi_io::sink::{BatchIdentity, CheckpointChange, CommitOutcome, NO_CHECKPOINT, NewCheckpoint};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -37,14 +37,14 @@ pub(super) fn uncommitted_rows_are_invisible(fixture: &Fixture) {
     assert_eq!(fixture.ids(), [1]);
     drop(staged);
 
-    fixture.prepare_and_crash(&[3], &Batch::default());
+    fixture.prepare_and_crash(&[3], &BatchIdentity::default());
     assert_eq!(fixture.ids(), [1]);
 }
 
 pub(super) fn an_abort_leaves_no_rows_or_locks(fixture: &Fixture) {
     fixture.load(&[1]);
 
-    drop(fixture.prepare(&[2], &Batch::default()));
+    drop(fixture.prepare(&[2], &BatchIdentity::default()));
     assert_eq!(fixture.ids(), [1]);
 
     fixture.load(&[3]);
@@ -52,9 +52,15 @@ pub(super) fn an_abort_leaves_no_rows_or_locks(fixture: &Fixture) {
 }
 
 pub(super) fn a_commit_can_be_repeated(fixture: &Fixture) {
-    let (_staged, prepared) = fixture.prepare(&[1, 2], &Batch::default());
-    assert_eq!(commit(&fixture.connector, &prepared), Ending::Published);
-    assert_eq!(commit(&fixture.reconnect(), &prepared), Ending::Published);
+    let (_staged, prepared) = fixture.prepare(&[1, 2], &BatchIdentity::default());
+    assert_eq!(
+        commit(&fixture.connector, &prepared),
+        CommitOutcome::Published
+    );
+    assert_eq!(
+        commit(&fixture.reconnect(), &prepared),
+        CommitOutcome::Published
+    );
 
     let mut ids = fixture.ids();
     if fixture.connector.delivery() == DeliveryGuarantee::AtLeastOnce {
@@ -65,9 +71,12 @@ pub(super) fn a_commit_can_be_repeated(fixture: &Fixture) {
 
 pub(super) fn another_process_completes_a_commit(fixture: &Fixture) {
     fixture.load(&[1]);
-    let prepared = fixture.prepare_and_crash(&[2], &Batch::default());
+    let prepared = fixture.prepare_and_crash(&[2], &BatchIdentity::default());
 
-    assert_eq!(commit(&fixture.reconnect(), &prepared), Ending::Published);
+    assert_eq!(
+        commit(&fixture.reconnect(), &prepared),
+        CommitOutcome::Published
+    );
     assert_eq!(fixture.ids(), fixture.expected(&[1], &[2]));
 }
 
@@ -79,24 +88,27 @@ pub(super) fn a_concurrent_writer_is_rejected_or_serialized(fixture: &Fixture) {
         Err(StorageError::Busy { .. }) => vec![2],
         second => {
             let mut second = second.unwrap();
-            let prepared = second.prepare(&Batch::default()).unwrap();
-            assert_eq!(commit(&rival, &prepared), Ending::Published);
+            let prepared = second.prepare(&BatchIdentity::default()).unwrap();
+            assert_eq!(commit(&rival, &prepared), CommitOutcome::Published);
             fixture.expected(&[1], &[2])
         }
     };
 
-    let prepared = first.prepare(&Batch::default()).unwrap();
-    assert_eq!(commit(&fixture.connector, &prepared), Ending::Published);
+    let prepared = first.prepare(&BatchIdentity::default()).unwrap();
+    assert_eq!(
+        commit(&fixture.connector, &prepared),
+        CommitOutcome::Published
+    );
     assert_eq!(fixture.ids(), expected);
 }
 
 pub(super) fn a_late_recovery_keeps_newer_rows(fixture: &Fixture) {
     fixture.load(&[1]);
-    let late = fixture.prepare_and_crash(&[3], &Batch::default());
+    let late = fixture.prepare_and_crash(&[3], &BatchIdentity::default());
     fixture.load(&[2]);
 
     let mut expected = fixture.expected(&[1], &[2]);
-    if commit(&fixture.reconnect(), &late) == Ending::Published {
+    if commit(&fixture.reconnect(), &late) == CommitOutcome::Published {
         expected.push(3);
     }
     assert_eq!(fixture.ids(), expected);
@@ -115,27 +127,30 @@ pub(super) fn a_checkpoint_commits_with_its_rows(fixture: &Fixture) {
         return;
     };
     let stored = |writer| store.checkpoint(&fixture.target(writer), "out").unwrap();
-    let batch = Batch {
-        series: "writer".to_owned(),
-        position: Some(PositionChange {
-            start: NO_POSITION,
-            found: [("out".to_owned(), NO_POSITION)].into(),
+    let batch = BatchIdentity {
+        writer_id: "writer".to_owned(),
+        checkpoint: Some(CheckpointChange {
+            start: NO_CHECKPOINT,
+            found: [("out".to_owned(), NO_CHECKPOINT)].into(),
             refilled: BTreeSet::new(),
             is_idle: false,
             is_stream: false,
-            next: Some(NewPosition {
+            next: Some(NewCheckpoint {
                 id: 7,
                 bytes: Arc::from(*b"offset"),
             }),
         }),
-        ..Batch::default()
+        ..BatchIdentity::default()
     };
     assert_eq!(stored("writer"), None);
 
     let prepared = fixture.prepare_and_crash(&[1], &batch);
     assert_eq!(stored("writer"), None);
 
-    assert_eq!(commit(&fixture.reconnect(), &prepared), Ending::Published);
+    assert_eq!(
+        commit(&fixture.reconnect(), &prepared),
+        CommitOutcome::Published
+    );
     assert_eq!(stored("writer").unwrap(), b"offset");
     assert_eq!(stored("other"), None);
 
@@ -190,11 +205,11 @@ impl ErasureFilter for EqualityFilter {
         false
     }
 
-    fn sift(&mut self, batch: &RecordBatch) -> Result<Sifted, StorageError> {
+    fn match_rows(&mut self, batch: &RecordBatch) -> Result<RowMatches, StorageError> {
         let column = batch.column_by_name(&self.column).unwrap();
         let column = cast(column, &DataType::Int64).unwrap();
         let values = column.as_primitive::<Int64Type>().iter();
-        Ok(Sifted {
+        Ok(RowMatches {
             own: values.map(|value| value == Some(self.value)).collect(),
             shared: BooleanBuffer::new_unset(batch.num_rows()),
         })

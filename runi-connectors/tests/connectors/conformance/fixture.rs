@@ -4,10 +4,10 @@ use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Int64Type};
 use runi_io::StorageError;
-use runi_io::connector::{Connector, Target, contract_of, drain};
-use runi_io::sink::{Batch, Ending, PreparedCommit, SinkSpec, Staged};
+use runi_io::connector::{Connector, StateTarget, contract_of, drain};
+use runi_io::sink::{BatchIdentity, BoxedStagedOutput, CommitOutcome, PreparedCommit, SinkSpec};
 use runi_io::source::{OpenSource, ReadOptions, SourceSpec};
-use runi_model::ir::{Location, WriteMode};
+use runi_model::ir::{DataLocation, WriteMode};
 use std::path::Path;
 use std::sync::Arc;
 use tempfile::{TempDir, tempdir};
@@ -19,7 +19,7 @@ pub(super) fn unique_name() -> String {
 }
 
 pub(super) struct Fixture {
-    pub(super) location: Location,
+    pub(super) location: DataLocation,
     pub(super) mode: WriteMode,
     pub(super) connector: Connector,
     partition: Vec<String>,
@@ -30,7 +30,7 @@ pub(super) struct Fixture {
 impl Fixture {
     /// `connect` creates an instance of the connector for a workspace directory.
     pub(super) fn new(
-        location: Location,
+        location: DataLocation,
         mode: WriteMode,
         connect: impl Fn(&Path) -> Connector + 'static,
     ) -> Self {
@@ -59,16 +59,20 @@ impl Fixture {
         (self.connect)(self.root())
     }
 
-    pub(super) fn target<'a>(&'a self, writer: &'a str) -> Target<'a> {
-        Target {
+    pub(super) fn target<'a>(&'a self, writer: &'a str) -> StateTarget<'a> {
+        StateTarget {
             root: self.root(),
             location: &self.location,
-            series: writer,
+            writer_id: writer,
         }
     }
 
     /// Writes one row per ID, up to but not including phase one.
-    pub(super) fn stage(&self, connector: &Connector, ids: &[i64]) -> Result<Staged, StorageError> {
+    pub(super) fn stage(
+        &self,
+        connector: &Connector,
+        ids: &[i64],
+    ) -> Result<BoxedStagedOutput, StorageError> {
         let (rows, run_id) = (rows(ids), Uuid::now_v7().to_string());
         let mut writer = connector.write(&SinkSpec {
             mode: &self.mode,
@@ -81,14 +85,18 @@ impl Fixture {
     }
 
     /// Runs phase one. Dropping the staged output aborts the transaction.
-    pub(super) fn prepare(&self, ids: &[i64], batch: &Batch) -> (Staged, PreparedCommit) {
+    pub(super) fn prepare(
+        &self,
+        ids: &[i64],
+        batch: &BatchIdentity,
+    ) -> (BoxedStagedOutput, PreparedCommit) {
         let mut staged = self.stage(&self.connector, ids).unwrap();
         let prepared = staged.prepare(batch).unwrap();
         (staged, prepared)
     }
 
     /// Runs phase one, and leaves only what survives a crash: staged files and the journal entry.
-    pub(super) fn prepare_and_crash(&self, ids: &[i64], batch: &Batch) -> PreparedCommit {
+    pub(super) fn prepare_and_crash(&self, ids: &[i64], batch: &BatchIdentity) -> PreparedCommit {
         let (mut staged, prepared) = self.prepare(ids, batch);
         staged.keep(true);
         serde_json::from_str(&serde_json::to_string(&prepared).unwrap()).unwrap()
@@ -96,11 +104,11 @@ impl Fixture {
 
     /// Runs a whole transaction.
     pub(super) fn load(&self, ids: &[i64]) {
-        let (_staged, prepared) = self.prepare(ids, &Batch::default());
-        assert_eq!(commit(&self.connector, &prepared), Ending::Published);
+        let (_staged, prepared) = self.prepare(ids, &BatchIdentity::default());
+        assert_eq!(commit(&self.connector, &prepared), CommitOutcome::Published);
     }
 
-    pub(super) fn open(&self, location: &Location) -> Result<OpenSource, StorageError> {
+    pub(super) fn open(&self, location: &DataLocation) -> Result<OpenSource, StorageError> {
         let contract = contract_of("Row", &rows(&[]).schema());
         let spec = SourceSpec::of("rows", location, Some(&contract), self.root());
         let source = self.connector.source().unwrap();
@@ -138,7 +146,7 @@ impl Fixture {
 }
 
 /// Runs phase two.
-pub(super) fn commit(connector: &Connector, prepared: &PreparedCommit) -> Ending {
+pub(super) fn commit(connector: &Connector, prepared: &PreparedCommit) -> CommitOutcome {
     let mut results = connector.sink().unwrap().commit(vec![prepared.clone()]);
     assert_eq!(results.len(), 1);
     results.remove(0).unwrap()

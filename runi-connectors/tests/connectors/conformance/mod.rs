@@ -10,11 +10,11 @@ mod checks;
 mod fixture;
 
 use fixture::{Fixture, unique_name};
-use runi_connectors::postgres::Postgres;
-use runi_connectors::sql::Databases;
-use runi_connectors::{Login, file_connectors};
+use runi_connectors::postgres::PostgresConnector;
+use runi_connectors::sql::SqlConnector;
+use runi_connectors::{DatabaseLogin, file_connectors};
 use runi_io::secret::SecretOrigins;
-use runi_model::ir::{Format, Location, System, WriteMode, database};
+use runi_model::ir::{DataLocation, DatabaseSystem, StorageFormat, WriteMode, database};
 use std::collections::BTreeMap;
 
 /// Defines a module with one test per check for each `name: fixture;`.
@@ -49,17 +49,17 @@ macro_rules! check {
 }
 
 conformance! {
-    local_file: files("out", Format::parquet(), WriteMode::OVERWRITE);
-    local_partitions: files("out", Format::parquet(), WriteMode::OVERWRITE).partitioned();
-    delta_append: files("out", Format::Delta, WriteMode::Append);
-    delta_overwrite: files("out", Format::Delta, WriteMode::OVERWRITE);
+    local_file: files("out", StorageFormat::parquet(), WriteMode::OVERWRITE);
+    local_partitions: files("out", StorageFormat::parquet(), WriteMode::OVERWRITE).partitioned();
+    delta_append: files("out", StorageFormat::Delta, WriteMode::Append);
+    delta_overwrite: files("out", StorageFormat::Delta, WriteMode::OVERWRITE);
     #[cfg(feature = "sqlite")]
-    sqlite: database_file(System::Sqlite);
+    sqlite: database_file(DatabaseSystem::Sqlite);
     #[cfg(feature = "kafka")]
     kafka: topic();
 
     #[ignore = "needs the DuckDB CLI"]
-    duckdb: database_file(System::DuckDb);
+    duckdb: database_file(DatabaseSystem::DuckDb);
     #[ignore = "needs PostgreSQL"]
     postgres_append: postgres_table(WriteMode::Append);
     #[ignore = "needs PostgreSQL"]
@@ -68,40 +68,40 @@ conformance! {
     #[cfg(feature = "mysql")]
     mysql: mysql_table();
     #[ignore = "needs S3"]
-    s3_file: files("s3://bucket", Format::parquet(), WriteMode::OVERWRITE);
+    s3_file: files("s3://bucket", StorageFormat::parquet(), WriteMode::OVERWRITE);
     #[ignore = "needs S3"]
-    s3_partitions: files("s3://bucket", Format::parquet(), WriteMode::OVERWRITE).partitioned();
+    s3_partitions: files("s3://bucket", StorageFormat::parquet(), WriteMode::OVERWRITE).partitioned();
     #[ignore = "needs S3"]
-    s3_delta: files("s3://bucket", Format::Delta, WriteMode::Append);
+    s3_delta: files("s3://bucket", StorageFormat::Delta, WriteMode::Append);
 }
 
-fn files(directory: &str, format: Format, mode: WriteMode) -> Fixture {
-    let location = Location::new(format!("{directory}/{}", unique_name()), format);
+fn files(directory: &str, format: StorageFormat, mode: WriteMode) -> Fixture {
+    let location = DataLocation::new(format!("{directory}/{}", unique_name()), format);
     Fixture::new(location.clone(), mode, move |_| {
         file_connectors().get(&location).unwrap().clone()
     })
 }
 
-fn database_file(system: System) -> Fixture {
-    let format = Format::Database {
+fn database_file(system: DatabaseSystem) -> Fixture {
+    let format = StorageFormat::Database {
         system,
         connection: None,
     };
     Fixture::new(
-        Location::new("shop.db/orders", format),
+        DataLocation::new("shop.db/orders", format),
         WriteMode::Append,
-        |root| Databases::new(BTreeMap::new(), SecretOrigins::new(), root.to_owned()).into(),
+        |root| SqlConnector::new(BTreeMap::new(), SecretOrigins::new(), root.to_owned()).into(),
     )
 }
 
 /// The address of the database in `$RUNI_TEST_DATABASE_URL`, and its connection `shop`.
-fn server() -> (String, BTreeMap<String, Login>) {
+fn server() -> (String, BTreeMap<String, DatabaseLogin>) {
     let url = std::env::var("RUNI_TEST_DATABASE_URL").unwrap();
     (
         database(&url).unwrap(),
         [(
             "shop".to_owned(),
-            Login {
+            DatabaseLogin {
                 url,
                 password: None,
             },
@@ -112,25 +112,25 @@ fn server() -> (String, BTreeMap<String, Login>) {
 
 fn postgres_table(mode: WriteMode) -> Fixture {
     let (database, logins) = server();
-    let format = Format::Postgres {
+    let format = StorageFormat::Postgres {
         connection: "shop".to_owned(),
     };
-    let location = Location::new(format!("{database}/public.{}", unique_name()), format);
+    let location = DataLocation::new(format!("{database}/public.{}", unique_name()), format);
     Fixture::new(location, mode, move |root| {
-        Postgres::new(logins.clone(), SecretOrigins::new(), root.to_owned()).into()
+        PostgresConnector::new(logins.clone(), SecretOrigins::new(), root.to_owned()).into()
     })
 }
 
 #[cfg(feature = "mysql")]
 fn mysql_table() -> Fixture {
     let (database, logins) = server();
-    let format = Format::Database {
-        system: System::MySql,
+    let format = StorageFormat::Database {
+        system: DatabaseSystem::MySql,
         connection: Some("shop".to_owned()),
     };
-    let location = Location::new(format!("{database}/{}", unique_name()), format);
+    let location = DataLocation::new(format!("{database}/{}", unique_name()), format);
     Fixture::new(location, WriteMode::Append, move |root| {
-        Databases::new(logins.clone(), SecretOrigins::new(), root.to_owned()).into()
+        SqlConnector::new(logins.clone(), SecretOrigins::new(), root.to_owned()).into()
     })
 }
 
@@ -138,8 +138,8 @@ fn mysql_table() -> Fixture {
 fn topic() -> Fixture {
     use rdkafka::mocking::MockCluster;
     use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART as UNKNOWN;
-    use runi_connectors::kafka::{Kafka, KafkaLogin};
-    use runi_model::ir::{Brokers, MessageFormat, Topic};
+    use runi_connectors::kafka::{KafkaConnector, KafkaLogin};
+    use runi_model::ir::{KafkaUrl, MessageFormat, TopicOptions};
 
     let cluster = MockCluster::new(1).unwrap();
     cluster.create_topic("orders", 2, 1).unwrap();
@@ -147,9 +147,9 @@ fn topic() -> Fixture {
     cluster.topic_error("orders_missing", UNKNOWN).unwrap();
     // The closure owns the cluster, which thus lives as long as the fixture.
     let brokers =
-        move || Brokers::parse(&format!("kafka://{}", cluster.bootstrap_servers())).unwrap();
+        move || KafkaUrl::parse(&format!("kafka://{}", cluster.bootstrap_servers())).unwrap();
 
-    let topic = Topic {
+    let topic = TopicOptions {
         connection: "bus".to_owned(),
         format: MessageFormat::Json,
         key: None,
@@ -162,7 +162,7 @@ fn topic() -> Fixture {
             registry: None,
             registry_password: None,
         };
-        Kafka::new(
+        KafkaConnector::new(
             [("bus".to_owned(), login)].into(),
             SecretOrigins::new(),
             root.to_owned(),

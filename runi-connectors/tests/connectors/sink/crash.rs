@@ -4,7 +4,7 @@ use crate::sink::support::{
     csv, delta, json, leftovers, opened, parquet, rows, schema, spec, sweep, write,
 };
 use runi_io::StorageError;
-use runi_model::ir::Location;
+use runi_model::ir::DataLocation;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tempfile::{TempDir, tempdir};
 const ROOT: &str = "RUNI_TEST_SINK_ROOT";
 const FORMAT: &str = "RUNI_TEST_SINK_FORMAT";
 
-fn location(format: &str) -> Location {
+fn location(format: &str) -> DataLocation {
     match format {
         "csv" => csv("out/t"),
         "json" => json("out/t"),

@@ -55,7 +55,7 @@ fn ids(batch: &RecordBatch) -> Vec<i64> {
     ids
 }
 
-fn appending<'a>(root: &'a Path, location: &'a runi_model::ir::Location) -> SinkSpec<'a> {
+fn appending<'a>(root: &'a Path, location: &'a runi_model::ir::DataLocation) -> SinkSpec<'a> {
     SinkSpec {
         mode: &WriteMode::Append,
         ..spec(root, location, schema())
@@ -397,16 +397,16 @@ fn a_linked_log_is_rejected() {
 #[test]
 fn runs_can_create_the_same_table_at_the_same_time() {
     let root = tempdir().unwrap();
-    let (start, claims) = (
+    let (start, output_locks) = (
         std::sync::Barrier::new(4),
-        runi_io::commit::Claims::default(),
+        runi_io::commit::OutputLocks::default(),
     );
     let open_all = || {
         let opened = (0..200).map(|number| {
             let location = delta(&format!("out/{number}/table"));
             start.wait();
             open(&SinkSpec {
-                claims: claims.clone(),
+                output_locks: output_locks.clone(),
                 ..appending(root.path(), &location)
             })
             .err()

@@ -4,7 +4,7 @@ use crate::sink::support::{delta, rows, schema, spec, write};
 use crate::sink::tables::{active_files, ids};
 use crate::source::read;
 use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
-use runi_connectors::delta::{ExistingTable, Task};
+use runi_connectors::delta::{ExistingTable, MaintenanceTask};
 use runi_io::sink::SinkSpec;
 use runi_io::source::ReadOptions;
 use runi_model::ir::WriteMode;
@@ -100,7 +100,7 @@ fn assert_vacuum_keeps(root: &Path, needed: &str, context: &str) {
     }
 
     let existing = ExistingTable::open(root, &table, Arc::default()).unwrap();
-    existing.carry_out(Task::Vacuum(None)).unwrap();
+    existing.carry_out(MaintenanceTask::Vacuum(None)).unwrap();
 
     assert!(table.join(needed).exists(), "{context}");
     assert!(!table.join("orphan.parquet").exists(), "{context}");

@@ -13,7 +13,7 @@ use runi_io::StorageError;
 use runi_io::connector::Connectors;
 use runi_io::secret::SecretOrigin;
 use runi_io::source::{ReadOptions, SourceSpec};
-use runi_model::ir::{Format, Location};
+use runi_model::ir::{DataLocation, StorageFormat};
 use runi_model::types::DataType;
 use std::fs::File;
 use std::path::Path;
@@ -33,17 +33,17 @@ fn connectors(root: &Path) -> Connectors {
     })
 }
 
-fn encrypted(path: &str, key: &str) -> Location {
-    Location::new(
+fn encrypted(path: &str, key: &str) -> DataLocation {
+    DataLocation::new(
         path,
-        Format::Parquet {
+        StorageFormat::Parquet {
             encryption_key: Some(format!("secret://keys/{key}")),
         },
     )
 }
 
 /// The sum of the column `id`.
-fn sum(root: &Path, location: &Location) -> Result<i64, StorageError> {
+fn sum(root: &Path, location: &DataLocation) -> Result<i64, StorageError> {
     let contract = contract(vec![field("id", DataType::Int64)]);
     let spec = SourceSpec::of("rows", location, Some(&contract), root);
     let source = connectors(root).read(&spec, &ReadOptions::default())?;
@@ -128,7 +128,7 @@ fn files_have_all_rows_but_only_for_those_with_the_key() {
             "is an encrypted Parquet file; read it with `type=parquet, encryption_key=",
         ),
         (
-            Location::new("t.parquet", Format::Arrow),
+            DataLocation::new("t.parquet", StorageFormat::Arrow),
             "E0803",
             "is an encrypted Parquet file",
         ),

@@ -11,7 +11,7 @@ use arrow::datatypes::{DataType, Field, Int32Type, Schema, TimeUnit};
 use parquet::basic::Compression;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use runi_io::StorageError;
-use runi_model::ir::{Csv, Format, Location};
+use runi_model::ir::{CsvDialect, DataLocation, StorageFormat};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -191,13 +191,13 @@ fn csv_distinguishes_null_and_empty_text() {
         Some(3.0),
     ]));
     let batch = RecordBatch::try_new(Arc::clone(&schema), vec![text, numbers]).unwrap();
-    let location = Location::new(
+    let location = DataLocation::new(
         "t.csv",
-        Format::Csv(Csv {
+        StorageFormat::Csv(CsvDialect {
             delimiter: b'|',
             quote: b'\'',
             nulls: vec!["NA".to_owned(), String::new()],
-            ..Csv::default()
+            ..CsvDialect::default()
         }),
     );
     let published = write(&spec(root.path(), &location, schema), &[batch]);
@@ -408,7 +408,7 @@ fn a_batch_with_other_columns_is_rejected() {
     .unwrap();
     let error = sink.write(&nulls).unwrap_err();
     assert!(
-        matches!(&error, StorageError::Engine { message, .. } if message.contains("`id` must not be null")),
+        matches!(&error, StorageError::Other { message, .. } if message.contains("`id` must not be null")),
         "{error}"
     );
     let two = Arc::new(Schema::new(vec![

@@ -280,10 +280,10 @@ fn a_linked_claim_is_not_written() {
     let mut names = std::fs::read_dir(&directory)
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let claim = names.find(|name| name.starts_with("claim-")).unwrap();
+    let output_lock = names.find(|name| name.starts_with("claim-")).unwrap();
     drop(sink);
     std::fs::create_dir(&directory).unwrap();
-    symlink(&victim, directory.join(claim)).unwrap();
+    symlink(&victim, directory.join(output_lock)).unwrap();
     assert_eq!(
         kind(&opened(root.path(), &csv("t.csv")).unwrap_err()),
         Some(ErrorKind::PermissionDenied)

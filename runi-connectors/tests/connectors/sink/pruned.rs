@@ -14,7 +14,7 @@ use proptest::option::weighted;
 use proptest::prelude::*;
 use runi_connectors::file_connectors;
 use runi_io::sink::SinkSpec;
-use runi_io::source::{Comparator, Comparison, ReadOptions, SourceSpec, contract_schema};
+use runi_io::source::{ColumnComparison, Comparator, ReadOptions, SourceSpec, contract_schema};
 use runi_model::contract::{Contract, Field as ContractField};
 use runi_model::ir::WriteMode;
 use runi_model::types::{DataType as Type, TimeUnit};
@@ -123,7 +123,7 @@ fn row() -> impl Strategy<Value = Row> {
 }
 
 /// The rows of the files that may have needed ones.
-fn read(root: &Path, needed: &[Comparison]) -> RecordBatch {
+fn read(root: &Path, needed: &[ColumnComparison]) -> RecordBatch {
     let (contract, location) = (table(), delta("t"));
     let spec = SourceSpec {
         needed,
@@ -142,7 +142,7 @@ fn read(root: &Path, needed: &[Comparison]) -> RecordBatch {
 }
 
 /// The rows for which a comparison is true.
-fn filtered(rows: &RecordBatch, comparison: &Comparison) -> RecordBatch {
+fn filtered(rows: &RecordBatch, comparison: &ColumnComparison) -> RecordBatch {
     let column = rows.column_by_name(&comparison.column).unwrap();
     let constant = Scalar::new(cast(&comparison.value, column.data_type()).unwrap());
     let is_true = match comparison.operator {
@@ -213,7 +213,7 @@ proptest! {
             edit(root.path(), change);
             for (field, column) in constants.schema().fields().iter().zip(constants.columns()).filter(|(_, column)| column.is_valid(0)) {
                 for operator in OPERATORS {
-                    let comparison = Comparison { column: field.name().clone(), operator, value: Arc::clone(column) };
+                    let comparison = ColumnComparison { column: field.name().clone(), operator, value: Arc::clone(column) };
                     let found = filtered(&read(root.path(), std::slice::from_ref(&comparison)), &comparison);
                     prop_assert_eq!(format!("{found:?}"), format!("{:?}", filtered(&all, &comparison)), "{:?}", comparison);
                 }
@@ -249,7 +249,7 @@ fn each_type_leaves_out_files() {
     let constants = batch(&[row(2)]);
     for (column, value) in constants.schema().fields().iter().zip(constants.columns()) {
         let read = OPERATORS.map(|operator| {
-            let comparison = Comparison {
+            let comparison = ColumnComparison {
                 column: column.name().clone(),
                 operator,
                 value: Arc::clone(value),

@@ -3,12 +3,12 @@
 use crate::sink::support::{csv, delta, json, leftovers, opened, parquet, publish, rows};
 use runi_connectors::file_connectors;
 use runi_io::StorageError;
-use runi_io::sink::{Batch, Staged};
-use runi_model::ir::Location;
+use runi_io::sink::{BatchIdentity, BoxedStagedOutput};
+use runi_model::ir::DataLocation;
 use std::path::Path;
 use tempfile::tempdir;
 
-fn staged(root: &Path, location: &Location, to: i64) -> Staged {
+fn staged(root: &Path, location: &DataLocation, to: i64) -> BoxedStagedOutput {
     let mut sink = opened(root, location).unwrap();
     sink.write(&rows(0, to)).unwrap();
     sink.finish().unwrap()
@@ -50,7 +50,7 @@ fn no_other_run_writes_to_an_output_until_the_run_is_logged() {
         root.path(),
         &file_connectors(),
         outputs,
-        &Batch::default(),
+        &BatchIdentity::default(),
         None,
     )
     .unwrap();

@@ -7,12 +7,13 @@ use crate::sink::support::{
 use crate::sink::tables::active_files;
 use runi_connectors::file_connectors;
 use runi_io::StorageError;
-use runi_io::commit::{Recovered, Running, SweepReport};
+use runi_io::commit::{RecoveredCommits, RunningMarker, SweepReport};
 use runi_io::run_log::RunLog;
 use runi_io::sink::{
-    Batch, DynSink, Ending, PreparedCommit, Sink, SinkSpec, Staged, TransactionalSink,
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, DynSink, PreparedCommit, SinkSpec, SinkWriter,
+    TransactionalSink,
 };
-use runi_model::ir::{Location, WriteMode};
+use runi_model::ir::{DataLocation, WriteMode};
 use runi_model::record::{RunRecord, RunStatus};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -29,7 +30,7 @@ const OUTSIDE: &str = "RUNI_TEST_PUBLISH_OUTSIDE";
 /// The child can die after its decision, and after each of the outputs.
 const STEPS: usize = 1 + 6;
 
-fn outputs() -> [Location; 6] {
+fn outputs() -> [DataLocation; 6] {
     [
         delta("out/table"),
         csv("out/a.csv"),
@@ -40,8 +41,8 @@ fn outputs() -> [Location; 6] {
     ]
 }
 
-fn staged(root: &Path, run: i64) -> Vec<Staged> {
-    let stage = |location: &Location| {
+fn staged(root: &Path, run: i64) -> Vec<BoxedStagedOutput> {
+    let stage = |location: &DataLocation| {
         let mode = &if location.path == "appended" {
             WriteMode::Append
         } else {
@@ -98,17 +99,17 @@ impl Deadly {
 impl TransactionalSink for Deadly {
     type Prepared = PreparedCommit;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
         self.1.begin(spec)
     }
 
-    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
         let commit = |plan| {
             self.die_if_due();
-            let ending = self.1.commit(vec![plan]).remove(0);
+            let commit_outcome = self.1.commit(vec![plan]).remove(0);
             self.0.fetch_sub(1, Relaxed);
             self.die_if_due();
-            ending
+            commit_outcome
         };
         prepared.into_iter().map(commit).collect()
     }
@@ -138,8 +139,8 @@ fn child_dies_while_it_publishes() {
         Path::new(&root),
         &connectors,
         outputs,
-        &Batch::default(),
-        Some(Running {
+        &BatchIdentity::default(),
+        Some(RunningMarker {
             record: record(),
             alerts: Vec::new(),
         }),
@@ -264,15 +265,15 @@ fn tidy(root: &Path) {
     );
 }
 
-fn recover(root: &Path) -> Result<Recovered, StorageError> {
+fn recover(root: &Path) -> Result<RecoveredCommits, StorageError> {
     runi_io::commit::recover(root, &file_connectors())
 }
 
 /// The report after run 2 has been completed.
-fn completed() -> Recovered {
-    Recovered {
+fn completed() -> RecoveredCommits {
+    RecoveredCommits {
         completed: vec![record().slug],
-        ..Recovered::default()
+        ..RecoveredCommits::default()
     }
 }
 
@@ -398,23 +399,23 @@ fn a_sweep_keeps_the_claims_of_other_workspaces() {
     let (other, place) = (tempdir().unwrap(), tempdir().unwrap());
     let outside = place.path().canonicalize().unwrap().join("bound.csv");
     let root = died_with(1, Some(&outside));
-    // A run of the other workspace was killed too, before it could claim the same output.
+    // A run of the other workspace was killed too, before it could lock the same output.
     let names: Vec<_> = std::fs::read_dir(place.path().join(".runi-tmp"))
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .collect();
-    let claim = names
+    let output_lock = names
         .iter()
         .find(|path| path.to_str().unwrap().contains("claim-"))
         .unwrap();
     std::fs::create_dir_all(other.path().join(".runi/tmp")).unwrap();
     std::fs::write(
         other.path().join(".runi/tmp/list"),
-        format!("{}\0", claim.display()),
+        format!("{}\0", output_lock.display()),
     )
     .unwrap();
     sweep(other.path());
-    assert!(claim.exists());
+    assert!(output_lock.exists());
     drop(opened(other.path(), &csv(outside.to_str().unwrap())).unwrap());
     assert!(
         std::fs::read_to_string(&outside)
@@ -585,7 +586,7 @@ fn an_incomplete_journal_is_ignored() {
     let journal = journal(root.path());
     let text = std::fs::read(&journal).unwrap();
     std::fs::write(&journal, &text[..text.len() / 2]).unwrap();
-    assert_eq!(sweep(root.path()).publishes, Recovered::default());
+    assert_eq!(sweep(root.path()).publishes, RecoveredCommits::default());
     assert_eq!(runs(root.path()), [1; 6]);
     for directory in [".runi/publish", ".runi/tmp"] {
         assert_eq!(

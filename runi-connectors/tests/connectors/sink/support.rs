@@ -9,9 +9,9 @@ use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use runi_connectors::file_connectors;
 use runi_io::StorageError;
-use runi_io::commit::{Outcome, SweepReport};
-use runi_io::sink::{Batch, Published, Sink, SinkSpec, Staged};
-use runi_model::ir::{Csv, Format, Location, WriteMode};
+use runi_io::commit::{PublishOutcome, SweepReport};
+use runi_io::sink::{BatchIdentity, BoxedStagedOutput, CommittedOutput, SinkSpec, SinkWriter};
+use runi_model::ir::{CsvDialect, DataLocation, StorageFormat, WriteMode};
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -69,29 +69,33 @@ pub(crate) fn rows(from: i64, to: i64) -> RecordBatch {
     RecordBatch::try_new(schema(), columns).unwrap()
 }
 
-pub(crate) fn csv(path: &str) -> Location {
-    Location::new(path, Format::Csv(Csv::default()))
+pub(crate) fn csv(path: &str) -> DataLocation {
+    DataLocation::new(path, StorageFormat::Csv(CsvDialect::default()))
 }
 
-pub(crate) fn json(path: &str) -> Location {
-    Location::new(path, Format::json())
+pub(crate) fn json(path: &str) -> DataLocation {
+    DataLocation::new(path, StorageFormat::json())
 }
 
-pub(crate) fn parquet(path: &str) -> Location {
-    Location::new(path, Format::parquet())
+pub(crate) fn parquet(path: &str) -> DataLocation {
+    DataLocation::new(path, StorageFormat::parquet())
 }
 
-pub(crate) fn arrow(path: &str) -> Location {
-    Location::new(path, Format::Arrow)
+pub(crate) fn arrow(path: &str) -> DataLocation {
+    DataLocation::new(path, StorageFormat::Arrow)
 }
 
-pub(crate) fn delta(path: &str) -> Location {
-    Location::new(path, Format::Delta)
+pub(crate) fn delta(path: &str) -> DataLocation {
+    DataLocation::new(path, StorageFormat::Delta)
 }
 
 static OVERWRITE: WriteMode = WriteMode::OVERWRITE;
 
-pub(crate) fn spec<'a>(root: &'a Path, location: &'a Location, schema: SchemaRef) -> SinkSpec<'a> {
+pub(crate) fn spec<'a>(
+    root: &'a Path,
+    location: &'a DataLocation,
+    schema: SchemaRef,
+) -> SinkSpec<'a> {
     SinkSpec {
         name: "out",
         location,
@@ -108,21 +112,24 @@ pub(crate) fn spec<'a>(root: &'a Path, location: &'a Location, schema: SchemaRef
         metadata: vec![("runi.contract".to_owned(), "T@1".to_owned())],
         key: None,
         interrupt: Arc::default(),
-        claims: Default::default(),
+        output_locks: Default::default(),
         query_engine: None,
     }
 }
 
-pub(crate) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+pub(crate) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
     file_connectors().write(spec)
 }
 
-pub(crate) fn opened(root: &Path, location: &Location) -> Result<Box<dyn Sink>, StorageError> {
+pub(crate) fn opened(
+    root: &Path,
+    location: &DataLocation,
+) -> Result<Box<dyn SinkWriter>, StorageError> {
     open(&spec(root, location, schema()))
 }
 
 /// Writes the batches and publishes them.
-pub(crate) fn write(spec: &SinkSpec<'_>, batches: &[RecordBatch]) -> Published {
+pub(crate) fn write(spec: &SinkSpec<'_>, batches: &[RecordBatch]) -> CommittedOutput {
     let mut sink = open(spec).unwrap();
     for batch in batches {
         sink.write(batch).unwrap();
@@ -134,13 +141,21 @@ pub(crate) fn write(spec: &SinkSpec<'_>, batches: &[RecordBatch]) -> Published {
 }
 
 /// Publishes the outputs of a run that has no run log.
-pub(crate) fn publish(root: &Path, staged: Vec<Staged>) -> Result<Outcome, StorageError> {
+pub(crate) fn publish(
+    root: &Path,
+    staged: Vec<BoxedStagedOutput>,
+) -> Result<PublishOutcome, StorageError> {
     let outputs = staged
         .into_iter()
         .map(|staged| ("out".to_owned(), staged))
         .collect();
-    let (outcome, journal) =
-        runi_io::commit::publish(root, &file_connectors(), outputs, &Batch::default(), None)?;
+    let (outcome, journal) = runi_io::commit::publish(
+        root,
+        &file_connectors(),
+        outputs,
+        &BatchIdentity::default(),
+        None,
+    )?;
     journal.remove();
     Ok(outcome)
 }

@@ -1,11 +1,11 @@
-//! Compares the CSV reader with the `csv` crate, and checks types, malformed records, positions and drift.
+//! Compares the CSV reader with the `csv` crate, and checks types, malformed records, checkpoints and drift.
 
 use super::{contract, csv_at, field, read, required, some, tiny, try_read};
 use proptest::prelude::*;
 use runi_connectors::file_connectors;
 use runi_io::source::{ReadOptions, SourceSpec};
-use runi_model::contract::{OnFail, Renamed};
-use runi_model::ir::{Compression, Csv, Format, Location};
+use runi_model::contract::{OnFail, RenamedField};
+use runi_model::ir::{Compression, CsvDialect, DataLocation, StorageFormat};
 use runi_model::scalar::Date;
 use runi_model::types::{DataType, TimeUnit};
 use std::io::Write;
@@ -43,7 +43,7 @@ proptest! {
         drop(writer);
         let home = tempfile::tempdir().unwrap();
         std::fs::write(home.path().join("x.csv"), &text).unwrap();
-        let location = Location::new("x.csv", Format::Csv(Csv { nulls: vec![], ..Csv::default() }));
+        let location = DataLocation::new("x.csv", StorageFormat::Csv(CsvDialect { nulls: vec![], ..CsvDialect::default() }));
         let ours = read(home.path(), &location, None, tiny(chunk_bytes));
         let theirs: Vec<Vec<Option<String>>> = csv::Reader::from_reader(text.strip_prefix(b"\xEF\xBB\xBF".as_slice()).unwrap_or(&text))
             .records()
@@ -248,9 +248,9 @@ fn malformed_records_do_not_affect_other_records() {
 fn null_words_are_null_only_without_quotes() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("x.tsv"), "NA\t'NA'\t\n").unwrap();
-    let location = Location::new(
+    let location = DataLocation::new(
         "x.tsv",
-        Format::Csv(Csv {
+        StorageFormat::Csv(CsvDialect {
             delimiter: b'\t',
             header: false,
             quote: b'\'',
@@ -339,7 +339,7 @@ fn columns_match_by_name_and_drift_follows_the_policy() {
         assert!(failed.contains(part), "{failed}");
     }
     row.drift.missing = OnFail::Warn;
-    row.renamed = vec![Renamed {
+    row.renamed = vec![RenamedField {
         from: "old".into(),
         to: "a".into(),
         until: Some(Date {
@@ -559,11 +559,11 @@ fn carriage_returns_are_line_ends_or_malformed() {
         "1,x1\r\r\n2,\"x\r2\"\r\n3,x\r4,y\n5,\"z\"\r\r\n",
     )
     .unwrap();
-    let location = Location::new(
+    let location = DataLocation::new(
         "x.csv",
-        Format::Csv(Csv {
+        StorageFormat::Csv(CsvDialect {
             header: false,
-            ..Csv::default()
+            ..CsvDialect::default()
         }),
     );
     let all = read(home.path(), &location, Some(&row), ReadOptions::default());
@@ -601,11 +601,11 @@ fn files_of_another_format_are_recognized() {
         field("a", DataType::Int64),
         field("b", DataType::String),
     ]);
-    let fails = |path: &str, format: Format, content: &[u8], parts: &[&str]| {
+    let fails = |path: &str, format: StorageFormat, content: &[u8], parts: &[&str]| {
         std::fs::write(home.path().join(path), content).unwrap();
         let failed = try_read(
             home.path(),
-            &Location::new(path, format),
+            &DataLocation::new(path, format),
             Some(&row),
             ReadOptions::default(),
         )
@@ -615,7 +615,7 @@ fn files_of_another_format_are_recognized() {
             "{parts:?}: {failed}"
         );
     };
-    let json = || Format::Json {
+    let json = || StorageFormat::Json {
         compression: Compression::Auto,
     };
     for (content, parts) in [
@@ -629,30 +629,35 @@ fn files_of_another_format_are_recognized() {
         (b"ARROW1\0\0\n", ["is an Arrow file", "`type=arrow`"]),
         (b"PK\x03\x04\x14\0\n", ["is a ZIP archive", "`unzip`"]),
     ] {
-        fails("x.csv", Format::Csv(Csv::default()), content, &parts);
+        fails(
+            "x.csv",
+            StorageFormat::Csv(CsvDialect::default()),
+            content,
+            &parts,
+        );
         fails("x.jsonl", json(), content, &parts);
     }
     fails(
         "x.csv",
-        Format::Csv(Csv::default()),
+        StorageFormat::Csv(CsvDialect::default()),
         b"{\"a\":1}\n",
         &["contains JSON", "`type=json`"],
     );
     fails(
         "x.csv",
-        Format::Csv(Csv::default()),
+        StorageFormat::Csv(CsvDialect::default()),
         b"a,b\xE9\n",
         &["header that is not UTF-8", "`encoding="],
     );
     for text in ["a,b\n1,x\n2,y\n3,z\n", "a\n1\n"] {
         fails(
             "x.csv.gz",
-            Format::Csv(Csv::default()),
+            StorageFormat::Csv(CsvDialect::default()),
             text.as_bytes(),
             &["is not valid gzip", "`compression=none`"],
         );
     }
-    for format in [Format::parquet(), Format::Arrow] {
+    for format in [StorageFormat::parquet(), StorageFormat::Arrow] {
         fails(
             "x.bin",
             format.clone(),
@@ -674,7 +679,7 @@ fn files_of_another_format_are_recognized() {
     }
     fails(
         "x.bin",
-        Format::Arrow,
+        StorageFormat::Arrow,
         b"PAR1 and so on",
         &["is a Parquet file"],
     );

@@ -2,7 +2,7 @@
 
 use super::typed::{delta_field, log, trades, write_parquet};
 use super::{Everything, tiny, try_read};
-use runi_model::ir::{Format, Location};
+use runi_model::ir::{DataLocation, StorageFormat};
 use serde_json::{Value, json};
 
 /// A vector that Spark has written, from the tests of delta-kernel-rs.
@@ -25,7 +25,7 @@ fn read(rows: i64, group: usize, vector: &Value) -> Result<Everything, String> {
     write_parquet(&home.path().join("table/x.parquet"), &trades(rows), group);
     try_read(
         home.path(),
-        &Location::new("table", Format::Delta),
+        &DataLocation::new("table", StorageFormat::Delta),
         None,
         tiny(1),
     )

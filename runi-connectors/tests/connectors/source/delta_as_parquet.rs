@@ -3,7 +3,7 @@
 use super::try_read;
 use runi_connectors::object::{StoreSettings, configure_stores};
 use runi_io::source::ReadOptions;
-use runi_model::ir::{Format, Location};
+use runi_model::ir::{DataLocation, StorageFormat};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::Path;
@@ -30,7 +30,7 @@ fn assert_only_delta_is_rejected(root: &Path, prefix: &str) {
         ("lake/t2/day=1", "day=1/b.parquet"),
         ("lake/**/b*", "day=1/b.parquet"),
     ] {
-        let location = Location::new(format!("{prefix}{path}"), Format::parquet());
+        let location = DataLocation::new(format!("{prefix}{path}"), StorageFormat::parquet());
         let error = try_read(root, &location, None, ReadOptions::default()).unwrap_err();
         assert!(error.contains(expected), "{path}: {error}");
     }

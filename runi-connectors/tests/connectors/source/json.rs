@@ -3,7 +3,7 @@
 use super::{contract, field, json_at, read, required, some, tiny, try_read};
 use proptest::prelude::*;
 use runi_io::source::ReadOptions;
-use runi_model::contract::{OnFail, Renamed};
+use runi_model::contract::{OnFail, RenamedField};
 use runi_model::types::{DataType, TimeUnit};
 use serde_json::{Value, json};
 
@@ -194,7 +194,7 @@ fn the_first_records_determine_the_drift() {
         field("new", DataType::Int64),
         required(field("c", DataType::Int64)),
     ]);
-    row.renamed = vec![Renamed {
+    row.renamed = vec![RenamedField {
         from: "old".into(),
         to: "new".into(),
         until: None,

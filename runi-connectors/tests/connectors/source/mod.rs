@@ -3,10 +3,10 @@
 use arrow::array::{Array, RecordBatch};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use runi_connectors::file_connectors;
-use runi_io::rows::Malformed;
-use runi_io::source::{Decoded, InputFile, ReadOptions, SourceSpec};
+use runi_io::rows::MalformedRecord;
+use runi_io::source::{DecodedBatch, InputFile, ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, Field};
-use runi_model::ir::{Csv, Format, Location};
+use runi_model::ir::{CsvDialect, DataLocation, StorageFormat};
 use runi_model::types::DataType;
 use std::path::Path;
 
@@ -32,12 +32,12 @@ pub(crate) fn required(mut field: Field) -> Field {
     field
 }
 
-pub(crate) fn csv_at(path: &str) -> Location {
-    Location::new(path, Format::Csv(Csv::default()))
+pub(crate) fn csv_at(path: &str) -> DataLocation {
+    DataLocation::new(path, StorageFormat::Csv(CsvDialect::default()))
 }
 
-pub(crate) fn json_at(path: &str) -> Location {
-    Location::new(path, Format::json())
+pub(crate) fn json_at(path: &str) -> DataLocation {
+    DataLocation::new(path, StorageFormat::json())
 }
 
 /// Everything that a source returns, in order.
@@ -53,7 +53,7 @@ pub(crate) struct Everything {
     pub(crate) raw: Vec<Vec<(String, Option<String>)>>,
     /// `(row, column)`.
     pub(crate) failures: Vec<(usize, usize)>,
-    pub(crate) malformed: Vec<Malformed>,
+    pub(crate) malformed: Vec<MalformedRecord>,
     pub(crate) records: u64,
     pub(crate) files: Vec<InputFile>,
     pub(crate) drift: Vec<String>,
@@ -62,7 +62,7 @@ pub(crate) struct Everything {
 
 pub(crate) fn read(
     root: &Path,
-    location: &Location,
+    location: &DataLocation,
     contract: Option<&Contract>,
     options: ReadOptions,
 ) -> Everything {
@@ -71,7 +71,7 @@ pub(crate) fn read(
 
 pub(crate) fn try_read(
     root: &Path,
-    location: &Location,
+    location: &DataLocation,
     contract: Option<&Contract>,
     options: ReadOptions,
 ) -> Result<Everything, String> {
@@ -91,7 +91,7 @@ pub(crate) fn try_read(
     while let Some(mut piece) = reader.next().map_err(|e| e.to_string())? {
         assert!(last.is_none_or(|last| last < piece.seq()), "pieces ascend");
         last = Some(piece.seq());
-        while let Some(Decoded {
+        while let Some(DecodedBatch {
             rows,
             failures,
             malformed,

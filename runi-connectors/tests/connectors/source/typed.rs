@@ -12,10 +12,10 @@ use arrow::ipc::writer::{FileWriter, IpcWriteOptions, StreamWriter};
 use parquet::arrow::ArrowWriter;
 use parquet::file::properties::WriterProperties;
 use runi_connectors::file_connectors;
-use runi_io::Blame;
+use runi_io::ErrorCategory;
 use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::contract::OnFail;
-use runi_model::ir::{Format, Location};
+use runi_model::ir::{DataLocation, StorageFormat};
 use runi_model::types::{DataType, TimeUnit};
 use std::fs::File;
 use std::path::Path;
@@ -82,7 +82,7 @@ const ORDER: &str = "the columns are in the order id, name, side, expected side,
 fn parquet_is_read_as_it_was_written() {
     let home = tempfile::tempdir().unwrap();
     write_parquet(&home.path().join("x.parquet"), &trades(25), 10);
-    let location = Location::new("x.parquet", Format::parquet());
+    let location = DataLocation::new("x.parquet", StorageFormat::parquet());
     let all = read(home.path(), &location, Some(&row()), tiny(1));
     assert_eq!(all.rows, expected(25));
     assert_eq!(all.numbers, (1..=25).collect::<Vec<_>>());
@@ -115,7 +115,10 @@ fn parquet_is_read_as_it_was_written() {
 fn several_workers_can_read_a_row_group() {
     let home = tempfile::tempdir().unwrap();
     write_parquet(&home.path().join("x.parquet"), &trades(100), 40);
-    let (location, contract) = (Location::new("x.parquet", Format::parquet()), row());
+    let (location, contract) = (
+        DataLocation::new("x.parquet", StorageFormat::parquet()),
+        row(),
+    );
     let spec = SourceSpec::of("rows", &location, Some(&contract), home.path());
     let reader = file_connectors().read(&spec, &tiny(1)).unwrap().reader;
     let mut pieces = Vec::new();
@@ -149,7 +152,7 @@ fn a_large_row_group_has_several_pieces() {
         &batch(vec![("id", ids), ("wide", wide)]),
         1 << 20,
     );
-    let location = Location::new("x.parquet", Format::parquet());
+    let location = DataLocation::new("x.parquet", StorageFormat::parquet());
     let mut one = contract(vec![field("id", DataType::Int64)]);
     one.drift.extra = OnFail::Warn;
     let all = read(
@@ -182,7 +185,7 @@ fn other_types_are_drift_unless_the_cast_is_lossless() {
         &batch(vec![("at", times), ("small", small), ("large", large)]),
         10,
     );
-    let location = Location::new("x.parquet", Format::parquet());
+    let location = DataLocation::new("x.parquet", StorageFormat::parquet());
     let mut row = contract(vec![
         field(
             "at",
@@ -226,7 +229,7 @@ fn a_file_of_another_schema_is_named() {
         &batch(vec![("id", other)]),
         10,
     );
-    let location = Location::new("*.parquet", Format::parquet());
+    let location = DataLocation::new("*.parquet", StorageFormat::parquet());
     let failed =
         try_read(home.path(), &location, Some(&row()), ReadOptions::default()).unwrap_err();
     assert!(
@@ -259,13 +262,13 @@ fn arrow_files_and_streams() {
     }
     file.finish().unwrap();
     stream.finish().unwrap();
-    let location = Location::new(".", Format::Arrow);
+    let location = DataLocation::new(".", StorageFormat::Arrow);
     let all = read(home.path(), &location, Some(&row()), tiny(1));
     assert_eq!(all.rows, [expected(20), expected(20)].concat());
     assert_eq!(all.numbers, (1..=20).chain(1..=20).collect::<Vec<_>>());
     let one = read(
         home.path(),
-        &Location::new("1.arrow", Format::Arrow),
+        &DataLocation::new("1.arrow", StorageFormat::Arrow),
         None,
         ReadOptions::default(),
     );
@@ -332,7 +335,7 @@ fn delta_reads_the_active_files_of_the_newest_version() {
             add(home.path(), "", &ids(vec![5])),
         ],
     );
-    let location = Location::new("table", Format::Delta);
+    let location = DataLocation::new("table", StorageFormat::Delta);
     let row = contract(vec![
         field("day", DataType::Date),
         field("id", DataType::Int64),
@@ -375,7 +378,7 @@ fn delta_reads_the_active_files_of_the_newest_version() {
     assert!(failed.contains("outside of the table"), "{failed}");
     let failed = try_read(
         home.path(),
-        &Location::new("tabel", Format::Delta),
+        &DataLocation::new("tabel", StorageFormat::Delta),
         Some(&row),
         ReadOptions::default(),
     )
@@ -405,7 +408,7 @@ fn a_file_that_changes_during_the_run_is_an_error() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("x.parquet");
     write_parquet(&path, &trades(25), 10);
-    let location = Location::new("x.parquet", Format::parquet());
+    let location = DataLocation::new("x.parquet", StorageFormat::parquet());
     let row = row();
     let spec = SourceSpec::of("rows", &location, Some(&row), home.path());
     let reader = file_connectors()
@@ -418,7 +421,10 @@ fn a_file_that_changes_during_the_run_is_an_error() {
     assert!(reader.check_unchanged().is_ok());
     write_parquet(&path, &trades(26), 10);
     let error = reader.finish().unwrap_err();
-    assert_eq!((error.code(), error.blame()), ("E0813", Blame::Environment));
+    assert_eq!(
+        (error.code(), error.category()),
+        ("E0813", ErrorCategory::Environment)
+    );
     std::fs::remove_file(&path).unwrap();
     assert_eq!(reader.check_unchanged().unwrap_err().code(), "E0813");
 }
@@ -432,7 +438,10 @@ fn duplicate_columns_are_rejected() {
         &batch(vec![("id", Arc::clone(&ids)), ("id", ids)]),
         10,
     );
-    let (location, row) = (Location::new("1.parquet", Format::parquet()), row());
+    let (location, row) = (
+        DataLocation::new("1.parquet", StorageFormat::parquet()),
+        row(),
+    );
     for contract in [None, Some(&row)] {
         let failed =
             try_read(home.path(), &location, contract, ReadOptions::default()).unwrap_err();
@@ -441,7 +450,7 @@ fn duplicate_columns_are_rejected() {
 }
 
 /// Reads a whole file that may be damaged, and returns the error.
-fn damage_of(home: &Path, location: &Location) -> Option<runi_io::StorageError> {
+fn damage_of(home: &Path, location: &DataLocation) -> Option<runi_io::StorageError> {
     let spec = SourceSpec::of("rows", location, None, home);
     let read = || -> Result<(), runi_io::StorageError> {
         let reader = file_connectors()
@@ -470,8 +479,8 @@ fn a_damaged_file_is_an_error_and_not_a_panic() {
     let mut damaged = 0;
     for (name, whole) in [("x.arrow", arrow), ("x.parquet", parquet)] {
         let location = match name {
-            "x.arrow" => Location::new(name.to_owned(), Format::Arrow),
-            _ => Location::new(name.to_owned(), Format::parquet()),
+            "x.arrow" => DataLocation::new(name.to_owned(), StorageFormat::Arrow),
+            _ => DataLocation::new(name.to_owned(), StorageFormat::parquet()),
         };
         for at in (0..whole.len()).step_by(3) {
             for wrong in [0xFF, 0x00, 0x7F] {
@@ -481,7 +490,11 @@ fn a_damaged_file_is_an_error_and_not_a_panic() {
                 let Some(error) = damage_of(home.path(), &location) else {
                     continue;
                 };
-                assert_eq!(error.blame(), Blame::Data, "{name}, byte {at}: {error}");
+                assert_eq!(
+                    error.category(),
+                    ErrorCategory::Data,
+                    "{name}, byte {at}: {error}"
+                );
                 assert!(
                     error.to_string().contains(name),
                     "{name}, byte {at}: {error}"
@@ -510,7 +523,11 @@ fn a_pipe_is_rejected() {
             .unwrap()
             .success()
     );
-    let error = damage_of(home.path(), &Location::new("x.parquet", Format::parquet())).unwrap();
+    let error = damage_of(
+        home.path(),
+        &DataLocation::new("x.parquet", StorageFormat::parquet()),
+    )
+    .unwrap();
     assert_eq!(error.code(), "E0803");
     assert!(
         error.to_string().contains("`x.parquet` is a pipe"),
@@ -541,7 +558,7 @@ fn batches_with_long_texts_have_few_rows() {
         );
         let all = read(
             home.path(),
-            &Location::new("x.parquet", Format::parquet()),
+            &DataLocation::new("x.parquet", StorageFormat::parquet()),
             None,
             ReadOptions::default(),
         );
@@ -572,7 +589,7 @@ fn a_very_large_compressed_batch_is_refused() {
     for mut bytes in [file.into_inner().unwrap(), stream.into_inner().unwrap()] {
         let path = home.path().join("x.arrow");
         std::fs::write(&path, &bytes).unwrap();
-        let location = Location::new("x.arrow", Format::Arrow);
+        let location = DataLocation::new("x.arrow", StorageFormat::Arrow);
         assert_eq!(
             read(home.path(), &location, None, ReadOptions::default())
                 .rows

@@ -1,7 +1,7 @@
 //! Tests of `@accept` on scenarios and reusable steps.
 
 use super::support::{CONTRACTS, diff};
-use runi_diff::{Decision, Diff, Finding};
+use runi_diff::{DiffFinding, FindingDecision, WorkspaceDiff};
 
 const BEFORE: &str = r#"Feature: Trades
 
@@ -25,7 +25,7 @@ fn after(scenario_tags: &str, step_tags: &str) -> String {
     changed.replace("Step: Trim", &format!("{step_tags}Step: Trim"))
 }
 
-fn diff_with(after: &str) -> Diff {
+fn diff_with(after: &str) -> WorkspaceDiff {
     let contracts = ("contracts/all.contract", CONTRACTS);
     diff(
         &[contracts, ("features/trades.dsl", BEFORE)],
@@ -34,10 +34,10 @@ fn diff_with(after: &str) -> Diff {
 }
 
 /// The rule, item, part and decision of each finding, sorted.
-fn to_text(diff: &Diff) -> Vec<String> {
-    let finding = |finding: &Finding| {
+fn to_text(diff: &WorkspaceDiff) -> Vec<String> {
+    let finding = |finding: &DiffFinding| {
         let decision = match &finding.decision {
-            Decision::Accepted { by, .. } => format!("accepted by {by}"),
+            FindingDecision::Accepted { by, .. } => format!("accepted by {by}"),
             decision => decision.as_str().to_owned(),
         };
         format!(
@@ -157,7 +157,7 @@ fn expired_and_unknown_accept_tags_are_reported() {
             "{}",
             problem.message
         );
-        assert!(problem.place.text_range().is_some_and(|range| {
+        assert!(problem.span.text_range().is_some_and(|range| {
             diff.sources_after["features/trades.dsl"][usize::from(range.start())..]
                 .starts_with("@accept(")
         }));

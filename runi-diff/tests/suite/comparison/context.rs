@@ -1,16 +1,20 @@
 //! Tests of changes that the changed scenario does not show by itself, and of errors in the new version.
 
 use super::support::{CONTRACTS, diff, fixture};
-use runi_diff::{Decision, Diff};
-use runi_model::compatibility::Verdict;
+use runi_diff::{FindingDecision, WorkspaceDiff};
+use runi_model::compatibility::CompatibilityVerdict;
 
 const CONTRACT: (&str, &str) = ("contracts/all.contract", CONTRACTS);
 
 /// The rule, part and message of each change that somebody has to review.
-fn to_review(diff: &Diff) -> Vec<String> {
+fn to_review(diff: &WorkspaceDiff) -> Vec<String> {
     let changes = diff.findings().map(|finding| &finding.change);
     let changes = changes.filter(|change| {
-        (change.consumer, change.producer) != (Verdict::Compatible, Verdict::Compatible)
+        (change.consumer, change.producer)
+            != (
+                CompatibilityVerdict::Compatible,
+                CompatibilityVerdict::Compatible,
+            )
     });
     changes
         .map(|change| {
@@ -303,7 +307,7 @@ fn a_new_field_needs_a_review_if_existing_data_lacks_it() {
     );
     assert_ne!(wider, CONTRACTS);
     let reads = "Feature: F\n\nScenario: S\n  @source(type=csv, path=\"data/trades.csv\", contract=TradeBrief) as trades\n  @sink(type=csv, path=\"out/a.csv\")\n";
-    let decisions = |feature: &str| -> Vec<Decision> {
+    let decisions = |feature: &str| -> Vec<FindingDecision> {
         let feature = ("features/f.dsl", feature);
         diff(
             &[CONTRACT, feature],
@@ -312,19 +316,19 @@ fn a_new_field_needs_a_review_if_existing_data_lacks_it() {
         .decisions()
         .collect()
     };
-    assert_eq!(decisions(reads), [Decision::Warned]);
+    assert_eq!(decisions(reads), [FindingDecision::Warned]);
     let writes = reads
         .replace("contract=TradeBrief", "contract=Trade")
         .replace("out/a.csv\")", "out/a.csv\", contract=TradeBrief)");
     assert!(
-        !decisions(&writes).contains(&Decision::Warned),
+        !decisions(&writes).contains(&FindingDecision::Warned),
         "{:?}",
         decisions(&writes)
     );
     // Another scenario writes the data, but its values may not fit the new field.
     let chain = "Feature: F\n\nScenario: Writer\n  @source(type=csv, path=\"data/trades.csv\", contract=Trade) as trades\n  @step(name=N)\n    @do select id, 'abc' as note from trades\n  @sink(type=csv, path=\"out/a.csv\")\n\nScenario: Reader\n  @source(type=csv, path=\"out/a.csv\", contract=TradeBrief) as brief\n  @sink(type=csv, path=\"out/b.csv\")\n";
     assert!(
-        !decisions(chain).contains(&Decision::Warned),
+        !decisions(chain).contains(&FindingDecision::Warned),
         "{:?}",
         decisions(chain)
     );
@@ -338,7 +342,7 @@ fn a_new_field_needs_a_review_if_existing_data_lacks_it() {
         assert!(
             found
                 .decisions()
-                .any(|decision| decision == Decision::Warned),
+                .any(|decision| decision == FindingDecision::Warned),
             "{ty}"
         );
     }

@@ -6,7 +6,7 @@ use runi_diff::contract::{LocatedContract, added, compare, compare_located, remo
 use runi_lang::ast::ContractFile;
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, fmt, parse};
-use runi_model::compatibility::{Rule, rules};
+use runi_model::compatibility::{CompatibilityRule, rules};
 use runi_model::contract::Contract;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -75,7 +75,7 @@ fn changes(before: &ContractFile, after: &ContractFile) -> Vec<ItemChange> {
 const LETTERS: &str = "FTNECDKSQGLOX";
 
 /// The rules about contracts, except the one that needs a decision first.
-fn contract_rules() -> impl Iterator<Item = &'static Rule> {
+fn contract_rules() -> impl Iterator<Item = &'static CompatibilityRule> {
     rules::all().filter(|rule| rule.id != "X006" && LETTERS.contains(&rule.id[..1]))
 }
 

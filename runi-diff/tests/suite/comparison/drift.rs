@@ -1,9 +1,9 @@
 //! Tests of `P001` to `P003`: sinks that no longer match an unchanged contract, or the contracts of their consumers.
 
 use super::support::{CONTRACTS, diff, fixture};
-use runi_diff::{Decision, Diff, Finding};
+use runi_diff::{DiffFinding, FindingDecision, WorkspaceDiff};
 
-fn findings<'d>(diff: &'d Diff, rule: &str) -> Vec<&'d Finding> {
+fn findings<'d>(diff: &'d WorkspaceDiff, rule: &str) -> Vec<&'d DiffFinding> {
     diff.findings()
         .filter(|finding| finding.change.rule.id == rule)
         .collect()
@@ -36,7 +36,10 @@ fn drift_is_reported_at_the_sink() {
     );
     assert_eq!(
         (&finding.decision, finding.bump),
-        (&Decision::Denied, runi_model::compatibility::Bump::None)
+        (
+            &FindingDecision::Denied,
+            runi_model::compatibility::VersionBump::None
+        )
     );
     assert!(finding.help.contains("`worth`"), "{}", finding.help);
     for (span, text) in [(&change.before, &before), (&change.after, &after)] {
@@ -185,12 +188,12 @@ fn the_level_of_drift_can_be_configured() {
         &[contracts, manifest, (PATH, before.as_str())],
         &[contracts, manifest, (PATH, after.as_str())],
     );
-    assert_eq!(findings(&diff, "P001")[0].decision, Decision::Warned);
+    assert_eq!(findings(&diff, "P001")[0].decision, FindingDecision::Warned);
     assert!(!diff.is_denied());
 }
 
 /// Compares the fixtures of a rule, with these contracts.
-fn fixture_diff(rule: &str, contracts: &str) -> Diff {
+fn fixture_diff(rule: &str, contracts: &str) -> WorkspaceDiff {
     let contracts = ("contracts/all.contract", contracts);
     diff(
         &[contracts, (PATH, &fixture(rule, "before"))],
@@ -214,7 +217,7 @@ fn removing_or_retyping_a_needed_output_column_is_denied() {
         found[0].change.message,
         "the sink `trades` no longer writes `quantity`, which the source `trades` of \"Brief\" (BySymbol) reads"
     );
-    assert_eq!(found[0].decision, Decision::Denied);
+    assert_eq!(found[0].decision, FindingDecision::Denied);
     assert!(
         found[0]
             .impact
@@ -233,7 +236,7 @@ fn removing_or_retyping_a_needed_output_column_is_denied() {
         found[0].change.message,
         "the sink `trades` now writes `quantity` as `float64`, was `int64`, but the source `trades` of \"Brief\" (BySymbol) expects `int64`"
     );
-    assert_eq!(found[0].decision, Decision::Denied);
+    assert_eq!(found[0].decision, FindingDecision::Denied);
 }
 
 #[test]
@@ -249,7 +252,7 @@ fn a_lost_column_needs_only_a_review_if_the_consumer_allows_drift() {
                 .iter()
                 .map(|finding| &finding.decision)
                 .collect::<Vec<_>>(),
-            [&Decision::Warned],
+            [&FindingDecision::Warned],
             "{rule}"
         );
         assert!(!diff.is_denied());
@@ -260,7 +263,7 @@ fn a_lost_column_needs_only_a_review_if_the_consumer_allows_drift() {
         "  symbol    string\n  quantity  int64  @required\n",
     );
     let diff = fixture_diff("P002", &strict);
-    assert_eq!(findings(&diff, "P002")[0].decision, Decision::Denied);
+    assert_eq!(findings(&diff, "P002")[0].decision, FindingDecision::Denied);
     assert!(
         findings(&diff, "P002")[0]
             .change

@@ -1,7 +1,7 @@
 //! Tests of changed features in environments whose settings stay the same.
 
 use super::support::{CONTRACTS, diff};
-use runi_diff::{Decision, Diff};
+use runi_diff::{FindingDecision, WorkspaceDiff};
 
 const FEATURE: &str = r#"Feature: Trades
 
@@ -24,7 +24,7 @@ path = "out/prod.csv"
 "#;
 
 /// Compares a feature and `Runi.toml` with edited versions.
-fn edited(feature: [&str; 2], manifest: [&str; 2]) -> Diff {
+fn edited(feature: [&str; 2], manifest: [&str; 2]) -> WorkspaceDiff {
     assert!(FEATURE.contains(feature[0]) && MANIFEST.contains(manifest[0]));
     let (new, new_manifest) = (
         FEATURE.replace(feature[0], feature[1]),
@@ -40,10 +40,10 @@ fn edited(feature: [&str; 2], manifest: [&str; 2]) -> Diff {
     diff(&files(FEATURE, MANIFEST), &files(&new, &new_manifest))
 }
 
-fn to_review(diff: &Diff) -> Vec<String> {
+fn to_review(diff: &WorkspaceDiff) -> Vec<String> {
     let findings = diff
         .findings()
-        .filter(|finding| finding.decision != Decision::Allowed);
+        .filter(|finding| finding.decision != FindingDecision::Allowed);
     findings
         .map(|finding| format!("{} {}", finding.change.rule.id, finding.change.message))
         .collect()

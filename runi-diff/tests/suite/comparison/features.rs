@@ -3,7 +3,7 @@
 use super::support::{Version, changes, to_text};
 use crate::support::{repository_path, shown};
 use runi_diff::FileSpan;
-use runi_model::compatibility::{Rule, rules};
+use runi_model::compatibility::{CompatibilityRule, rules};
 use std::collections::BTreeSet;
 
 /// The first letters of rules about features.
@@ -22,7 +22,7 @@ const ALSO_VIOLATED: &[(&str, &[&str])] = &[
     ("M005", &["M006"]),
 ];
 
-fn feature_rules() -> impl Iterator<Item = &'static Rule> {
+fn feature_rules() -> impl Iterator<Item = &'static CompatibilityRule> {
     rules::all().filter(|rule| rule.id.starts_with(|letter| LETTERS.contains(letter)))
 }
 

@@ -1,9 +1,9 @@
 //! Tests of the impact of changes, with the sample workspaces in `fixtures`.
 
 use crate::support::{assert_errors, engine, repository_path};
-use runi_diff::Hit;
+use runi_diff::ImpactHit;
 use runi_diff::impact::{ImpactIndex, WorkspacePlans};
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::{CheckReport, Workspace};
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::sql::Influence;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,7 @@ fn sample_files(name: &str) -> BTreeMap<String, String> {
     files
 }
 
-fn check(files: &BTreeMap<String, String>) -> (Workspace, Report) {
+fn check(files: &BTreeMap<String, String>) -> (Workspace, CheckReport) {
     let files: Vec<(&str, &str)> = files
         .iter()
         .map(|(path, text)| (path.as_str(), text.as_str()))
@@ -66,8 +66,8 @@ fn columns(names: &[&str]) -> Vec<String> {
 }
 
 /// One line for each hit.
-fn to_text(hits: &[Hit]) -> Vec<String> {
-    let line = |hit: &Hit| {
+fn to_text(hits: &[ImpactHit]) -> Vec<String> {
+    let line = |hit: &ImpactHit| {
         let output = match (&hit.output, &hit.contract) {
             (Some(output), Some(contract)) => format!(" -> {contract}.{output}"),
             (Some(output), None) => format!(" -> {output}"),
@@ -309,7 +309,7 @@ fn the_consumers_of_sinks_and_steps_are_found() {
     let pipelines = plans(&sample_files("flights"));
     let engine = engine();
     let index = ImpactIndex::new("", &pipelines, engine.as_ref());
-    let scenarios = |hits: Vec<Hit>| -> Vec<String> {
+    let scenarios = |hits: Vec<ImpactHit>| -> Vec<String> {
         hits.iter()
             .map(|hit| format!("{} {}", hit.distance, hit.scenario))
             .collect()
@@ -346,7 +346,7 @@ fn only_sinks_write_a_contract() {
         to_text(&index.writer_hits("Departure", &columns(&["dep_delay"]))),
         ["0 features/silver.dsl:82 [departure] dep_delay -> Departure.dep_delay (identity)"]
     );
-    assert_eq!(index.writer_hits("FlightRaw", &[]), Vec::<Hit>::new());
+    assert_eq!(index.writer_hits("FlightRaw", &[]), Vec::<ImpactHit>::new());
 }
 
 /// The plans of a workspace that copies one file to another.
@@ -373,8 +373,8 @@ fn package(name: &str, directory: &str, pipelines: Vec<Pipeline>) -> WorkspacePl
 }
 
 /// The distance, scenario, package and path of each hit.
-fn scenarios(hits: &[Hit]) -> Vec<String> {
-    let line = |hit: &Hit| {
+fn scenarios(hits: &[ImpactHit]) -> Vec<String> {
+    let line = |hit: &ImpactHit| {
         let package = hit
             .package
             .as_ref()

@@ -2,9 +2,9 @@
 
 use crate::support::{check, engine, repository_path};
 use runi_diff::feature::{FeatureSet, compare};
-use runi_diff::{CompareOptions, Diff, ItemChange, Request};
+use runi_diff::{CompareOptions, DiffRequest, ItemChange, WorkspaceDiff};
 use runi_lang::ast::FeatureFile;
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::{CheckReport, Workspace};
 use runi_model::ir::Pipeline;
 use std::sync::Arc;
 
@@ -104,9 +104,9 @@ fn workspace_dir(files: &[(&str, &str)]) -> tempfile::TempDir {
 }
 
 /// Compares two workspaces like `runi diff`, on 2026-11-22.
-pub(crate) fn diff(before: &[(&str, &str)], after: &[(&str, &str)]) -> Diff {
+pub(crate) fn diff(before: &[(&str, &str)], after: &[(&str, &str)]) -> WorkspaceDiff {
     let (old, new) = (workspace_dir(before), workspace_dir(after));
-    let pair = Request::Paths(old.path().to_owned(), new.path().to_owned())
+    let pair = DiffRequest::Paths(old.path().to_owned(), new.path().to_owned())
         .open(old.path())
         .unwrap();
     let options = CompareOptions {
@@ -136,7 +136,7 @@ impl Version {
     }
 
     /// One feature file, with `CONTRACTS` and `HERDS`.
-    pub(crate) fn with_feature(path: &str, text: &str) -> (Self, Report) {
+    pub(crate) fn with_feature(path: &str, text: &str) -> (Self, CheckReport) {
         let mut files = vec![("contracts/all.contract", CONTRACTS), (path, text)];
         files.extend(HERDS);
         for data in [
@@ -188,7 +188,7 @@ pub(crate) fn to_text(changes: &[ItemChange]) -> Vec<String> {
 }
 
 /// The messages of the findings under a rule.
-pub(crate) fn messages(diff: &Diff, rule: &str) -> Vec<String> {
+pub(crate) fn messages(diff: &WorkspaceDiff, rule: &str) -> Vec<String> {
     let findings = diff
         .findings()
         .filter(|finding| finding.change.rule.id == rule);

@@ -1,9 +1,9 @@
 //! Tests of the differences between commits, the index and the working copy.
 
 use crate::git::test_repository::{TestRepository, changed, commit_side, scope};
-use runi_diff::git::{GitSide, Repository};
-use runi_lang::workspace::Manifest;
-use runi_lang::workspace::files::Scope;
+use runi_diff::git::{GitRepository, GitSide};
+use runi_lang::workspace::WorkspaceManifest;
+use runi_lang::workspace::files::WorkspaceScope;
 use std::fs;
 
 const NOTHING: [&str; 0] = [];
@@ -20,7 +20,7 @@ fn working_copy(repo: &TestRepository) -> Vec<String> {
 }
 
 /// The changes in the index since `HEAD`.
-fn staged(repository: &Repository) -> Vec<String> {
+fn staged(repository: &GitRepository) -> Vec<String> {
     changed(
         repository,
         &commit_side(repository, "HEAD"),
@@ -302,9 +302,9 @@ fn each_side_has_its_own_scope() {
     ]);
     let repository = repo.open();
     let head = commit_side(&repository, "HEAD");
-    let other = Scope::of(&Manifest {
+    let other = WorkspaceScope::of(&WorkspaceManifest {
         contracts: vec!["schemas".to_owned()],
-        ..Manifest::default()
+        ..WorkspaceManifest::default()
     });
     let found = repository
         .changed_files(&head, &head, [&scope(), &other])

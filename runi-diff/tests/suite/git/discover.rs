@@ -1,13 +1,13 @@
 //! Tests of how the repository of a workspace is found.
 
 use crate::git::test_repository::{TestRepository, changed, commit_side, scope};
-use runi_diff::git::{GitError, GitHead, GitSide, Repository};
+use runi_diff::git::{GitError, GitHead, GitRepository, GitSide};
 use runi_lang::workspace::FileTree;
 use std::fs;
 use std::path::Path;
 
 fn discover_error(path: &Path) -> GitError {
-    Repository::discover(path).unwrap_err()
+    GitRepository::discover(path).unwrap_err()
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn a_workspace_in_a_subdirectory_has_only_its_own_files() {
     let first = repo.commit("first");
     repo.write("shop/eu/contracts/a.contract", "Contract: A2\n");
     repo.write("contracts/b.contract", "Contract: B2\n");
-    let workspace = Repository::discover(&repo.path("shop/eu")).unwrap();
+    let workspace = GitRepository::discover(&repo.path("shop/eu")).unwrap();
     assert_eq!(workspace.prefix(), "shop/eu");
     let base = commit_side(&workspace, &first);
     assert_eq!(
@@ -57,7 +57,7 @@ fn all_files_are_new_if_the_old_commit_has_no_workspace() {
     repo.write("shop/Runi.toml", "");
     repo.write("shop/contracts/a.contract", "Contract: A\n");
     repo.commit("second");
-    let workspace = Repository::discover(&repo.path("shop")).unwrap();
+    let workspace = GitRepository::discover(&repo.path("shop")).unwrap();
     let base = commit_side(&workspace, &first);
     assert_eq!(
         changed(&workspace, &base, &commit_side(&workspace, "HEAD")).unwrap(),
@@ -76,14 +76,14 @@ fn a_workspace_can_be_opened_through_a_symbolic_link() {
     let elsewhere = tempfile::tempdir().unwrap();
     let link = elsewhere.path().join("link");
     std::os::unix::fs::symlink(repo.path("sub"), &link).unwrap();
-    assert_eq!(Repository::discover(&link).unwrap().prefix(), "sub");
+    assert_eq!(GitRepository::discover(&link).unwrap().prefix(), "sub");
 }
 
 #[test]
 fn a_bare_repository_has_commits_but_no_working_copy() {
     let repo = TestRepository::with_files(&[("contracts/a.contract", "Contract: A\n")]);
     repo.git(&["clone", "--quiet", "--bare", ".", "bare.git"]);
-    let bare = Repository::discover(&repo.path("bare.git")).unwrap();
+    let bare = GitRepository::discover(&repo.path("bare.git")).unwrap();
     assert!(bare.is_bare());
     let head = commit_side(&bare, "main");
     assert_eq!(changed(&bare, &head, &head).unwrap(), Vec::<String>::new());
@@ -102,7 +102,7 @@ fn a_linked_worktree_has_its_own_head_and_index() {
     let repo = TestRepository::with_files(&[("contracts/a.contract", "Contract: A\n")]);
     repo.git(&["worktree", "add", "--quiet", "-b", "other", "linked"]);
     fs::write(repo.path("linked/contracts/a.contract"), "Contract: B\n").unwrap();
-    let linked = Repository::discover(&repo.path("linked")).unwrap();
+    let linked = GitRepository::discover(&repo.path("linked")).unwrap();
     assert_eq!(linked.prefix(), "");
     let GitHead::Branch { name, .. } = linked.head().unwrap() else {
         panic!("a branch")
@@ -158,7 +158,7 @@ fn a_submodule_is_a_separate_repository() {
         tree.read("contracts/inner/contracts/inner.contract")
             .is_err()
     );
-    let submodule = Repository::discover(&repo.path("contracts/inner")).unwrap();
+    let submodule = GitRepository::discover(&repo.path("contracts/inner")).unwrap();
     assert_eq!(submodule.prefix(), "");
     assert_eq!(
         submodule.head_commit().unwrap().id.to_string(),

@@ -2,18 +2,18 @@
 
 use crate::git::random_histories;
 use crate::git::test_repository::{TestRepository, scope};
-use runi_diff::git::{CommitLog, Repository, Subject, TagVersion};
+use runi_diff::git::{CommitLog, GitRepository, LogSubject, TagVersion};
 
 fn commit_ids(log: CommitLog) -> Vec<String> {
     log.map(|entry| entry.unwrap().commit.id.to_string())
         .collect()
 }
 
-fn paths(paths: &[&str]) -> Subject {
-    Subject::Paths(paths.iter().map(|path| (*path).to_owned()).collect())
+fn paths(paths: &[&str]) -> LogSubject {
+    LogSubject::Paths(paths.iter().map(|path| (*path).to_owned()).collect())
 }
 
-fn log(repository: &Repository, subject: Subject) -> Vec<String> {
+fn log(repository: &GitRepository, subject: LogSubject) -> Vec<String> {
     commit_ids(
         repository
             .log(&repository.head_commit().unwrap(), subject)
@@ -42,7 +42,11 @@ fn the_history_of_paths_equals_git_log() {
                 let expected: Vec<String> = repo.git(&args).lines().map(str::to_owned).collect();
                 let mut logs = vec![repository.log(&from, paths(subject)).unwrap()];
                 if subject == workspace {
-                    logs.push(repository.log(&from, Subject::Workspace(scope())).unwrap());
+                    logs.push(
+                        repository
+                            .log(&from, LogSubject::Workspace(scope()))
+                            .unwrap(),
+                    );
                 }
                 for log in logs {
                     assert_eq!(commit_ids(log), expected, "seed {seed}: {args:?}");
@@ -88,7 +92,7 @@ fn a_pack_with_reversed_delta_chains_gives_the_same_history() {
     let expected =
         |args: &[&str]| -> Vec<String> { repo.git(args).lines().map(str::to_owned).collect() };
     assert_eq!(
-        log(&repository, Subject::Workspace(scope())),
+        log(&repository, LogSubject::Workspace(scope())),
         expected(&["log", "--format=%H", "main"])
     );
     for file in [
@@ -117,7 +121,7 @@ fn the_history_of_a_workspace_contains_only_changes_of_its_files() {
     repo.write("contracts/a.contract", "Contract: B\n");
     let changed = repo.commit("a change");
     assert_eq!(
-        log(&repo.open(), Subject::Workspace(scope())),
+        log(&repo.open(), LogSubject::Workspace(scope())),
         [changed, first]
     );
 }
@@ -132,9 +136,9 @@ fn a_workspace_in_a_subdirectory_has_its_own_history() {
     let begun = repo.commit("begun");
     repo.write("contracts/a.contract", "Contract: Another\n");
     repo.commit("elsewhere");
-    let repository = Repository::discover(&repo.path("shop")).unwrap();
+    let repository = GitRepository::discover(&repo.path("shop")).unwrap();
     assert_eq!(
-        log(&repository, Subject::Workspace(scope())),
+        log(&repository, LogSubject::Workspace(scope())),
         std::slice::from_ref(&begun)
     );
     assert_eq!(log(&repository, paths(&["contracts/a.contract"])), [begun]);
@@ -256,7 +260,7 @@ fn owners_are_read_from_the_commit() {
         "/shop/contracts/ @data/owners ada@example.org\n",
     );
     repo.commit("first");
-    let repository = Repository::discover(&repo.path("shop")).unwrap();
+    let repository = GitRepository::discover(&repo.path("shop")).unwrap();
     let base = repository.tree(&repository.head_commit().unwrap()).unwrap();
     repo.write(".github/CODEOWNERS", "* @mallory\n");
     repo.git(&["add", "--all"]);

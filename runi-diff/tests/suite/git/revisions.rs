@@ -1,7 +1,7 @@
 //! Tests of revisions, ranges, merge bases and the default branch.
 
 use crate::git::test_repository::{TestRepository, changed, commit_side};
-use runi_diff::git::{GitError, GitSide, Repository};
+use runi_diff::git::{GitError, GitRepository, GitSide};
 
 /// Four commits on `main`, with a tag and another branch. Returns the ids of the commits.
 fn history() -> (TestRepository, Vec<String>) {
@@ -276,7 +276,7 @@ fn a_shallow_clone_reports_missing_history() {
 
 #[test]
 fn the_default_branch_is_that_of_the_remote_then_a_common_name_then_the_only_one() {
-    let name = |repository: &Repository| repository.default_branch().map(|branch| branch.name);
+    let name = |repository: &GitRepository| repository.default_branch().map(|branch| branch.name);
     let (repo, ids) = history();
     assert_eq!(name(&repo.open()).unwrap(), "main");
     repo.git(&["branch", "--move", "main", "develop"]);

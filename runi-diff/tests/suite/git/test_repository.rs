@@ -1,8 +1,8 @@
 //! Repositories for tests, created by the `git` command with a fixed identity, fixed times and no user configuration.
 
-use runi_diff::git::{ChangedFile, GitError, GitSide, Repository};
-use runi_lang::workspace::Manifest;
-use runi_lang::workspace::files::Scope;
+use runi_diff::git::{ChangedFile, GitError, GitRepository, GitSide};
+use runi_lang::workspace::WorkspaceManifest;
+use runi_lang::workspace::files::WorkspaceScope;
 use std::cell::Cell;
 use std::fs;
 use std::io::Write;
@@ -160,19 +160,19 @@ impl TestRepository {
         self.git(&["rev-parse", "HEAD"])
     }
 
-    pub(crate) fn open(&self) -> Repository {
-        Repository::discover(&self.top).unwrap()
+    pub(crate) fn open(&self) -> GitRepository {
+        GitRepository::discover(&self.top).unwrap()
     }
 }
 
 /// The scope of an empty `Runi.toml`.
-pub(crate) fn scope() -> Scope {
-    Scope::of(&Manifest::default())
+pub(crate) fn scope() -> WorkspaceScope {
+    WorkspaceScope::of(&WorkspaceManifest::default())
 }
 
 /// The changed files, in the format of `git diff --name-status`.
 pub(crate) fn changed(
-    repository: &Repository,
+    repository: &GitRepository,
     base: &GitSide,
     head: &GitSide,
 ) -> Result<Vec<String>, GitError> {
@@ -194,6 +194,6 @@ fn status(file: &ChangedFile) -> String {
 }
 
 /// The side of a revision.
-pub(crate) fn commit_side(repository: &Repository, revision: &str) -> GitSide {
+pub(crate) fn commit_side(repository: &GitRepository, revision: &str) -> GitSide {
     GitSide::Commit(repository.resolve(revision).unwrap())
 }

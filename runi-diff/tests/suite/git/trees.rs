@@ -3,7 +3,7 @@
 use crate::git::test_repository::{TestRepository, changed, commit_side, scope};
 use crate::support::{contract, copy, engine, repository_path};
 use runi_diff::git::{GitTree, SkipReason};
-use runi_lang::workspace::files::Stat;
+use runi_lang::workspace::files::FileStat;
 use runi_lang::workspace::{FileTree, WorkingCopy, Workspace};
 use runi_model::diagnostic::render::concise;
 use std::fs;
@@ -105,7 +105,7 @@ fn a_tree_returns_the_same_metadata_as_the_disk() {
         "features/f.dsl",
         "Runi.lock",
     ] {
-        let size = |stat: Option<Stat>| {
+        let size = |stat: Option<FileStat>| {
             stat.map(|stat| (stat.is_dir, if stat.is_dir { 0 } else { stat.size }))
         };
         assert_eq!(size(tree.stat(path)), size(disk.stat(path)), "{path}");

@@ -1,12 +1,12 @@
 //! Tests of how the workspaces of a repository are found, in commits, the index and the working copy.
 
 use crate::git::test_repository::{TestRepository, commit_side};
-use runi_diff::git::{GitSide, GitTree, Repository};
+use runi_diff::git::{GitRepository, GitSide, GitTree};
 use runi_lang::workspace::FileTree;
 use std::collections::BTreeSet;
 use std::fs;
 
-fn head_tree(repository: &Repository) -> GitTree {
+fn head_tree(repository: &GitRepository) -> GitTree {
     let GitSide::Commit(commit) = commit_side(repository, "HEAD") else {
         panic!("a commit")
     };
@@ -47,7 +47,7 @@ fn workspaces_are_directories_with_a_manifest() {
     repo.commit("more");
     let found = set(&["", "odd name [x]", "teams/a", "teams/a/deep/er"]);
     for root in ["", "teams/a", "teams/a/deep/er"] {
-        let repository = Repository::discover(&repo.path(root)).unwrap();
+        let repository = GitRepository::discover(&repo.path(root)).unwrap();
         assert_eq!(repository.top().unwrap(), repo.top());
         for (what, workspaces) in [
             ("the commit", head_tree(&repository).workspaces()),
@@ -87,7 +87,7 @@ fn a_tree_gives_access_to_other_workspaces() {
         ("a/Runi.toml", "[workspace]\nname = \"a\"\n"),
         ("b/Runi.toml", "[workspace]\nname = \"b\"\n"),
     ]);
-    let repository = Repository::discover(&repo.path("a")).unwrap();
+    let repository = GitRepository::discover(&repo.path("a")).unwrap();
     let workspace = head_tree(&repository);
     assert_eq!(
         workspace.read("Runi.toml").unwrap(),

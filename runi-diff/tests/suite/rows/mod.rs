@@ -8,8 +8,8 @@ mod workspace;
 use crate::support::engine;
 use outputs::{difference, run};
 use proptest::prelude::*;
-use runi_diff::{CompareOptions, Decision, Diff, Finding, Request};
-use runi_model::compatibility::Verdict;
+use runi_diff::{CompareOptions, DiffFinding, DiffRequest, FindingDecision, WorkspaceDiff};
+use runi_model::compatibility::CompatibilityVerdict;
 use std::path::Path;
 use workspace::{Choices, binds_dev, data, describe, files, versions};
 
@@ -30,8 +30,8 @@ fn version(choices: &Choices) -> tempfile::TempDir {
     dir
 }
 
-fn compare(old: &Path, new: &Path) -> Diff {
-    let pair = Request::Paths(old.to_owned(), new.to_owned())
+fn compare(old: &Path, new: &Path) -> WorkspaceDiff {
+    let pair = DiffRequest::Paths(old.to_owned(), new.to_owned())
         .open(old)
         .unwrap();
     let options = CompareOptions {
@@ -43,13 +43,16 @@ fn compare(old: &Path, new: &Path) -> Diff {
 }
 
 /// Whether a finding says that the results of a scenario may change.
-fn covers(finding: &Finding, scenario: &str) -> bool {
+fn covers(finding: &DiffFinding, scenario: &str) -> bool {
     let change = &finding.change;
-    let is_compatible =
-        (change.consumer, change.producer) == (Verdict::Compatible, Verdict::Compatible);
+    let is_compatible = (change.consumer, change.producer)
+        == (
+            CompatibilityVerdict::Compatible,
+            CompatibilityVerdict::Compatible,
+        );
     let is_affected =
         change.item.name == scenario || finding.impact.iter().any(|hit| hit.scenario == scenario);
-    !is_compatible && finding.decision != Decision::Allowed && is_affected
+    !is_compatible && finding.decision != FindingDecision::Allowed && is_affected
 }
 
 /// Adds comments, blank lines and indentation, which have no meaning.

@@ -6,7 +6,7 @@ use runi_engine::run::RunOptions;
 use runi_engine::runner::run_all;
 use runi_io::secret::SecretOrigin;
 use runi_lang::workspace::Workspace;
-use runi_model::ir::{Format, Location, Pipeline, Route, SinkNode};
+use runi_model::ir::{DataLocation, Pipeline, RowRoute, SinkNode, StorageFormat};
 use runi_model::record::RunStatus;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -63,7 +63,7 @@ pub(crate) fn run(root: &Path, environment: &str) -> Result<BTreeMap<String, Out
     {
         return Err(format!(
             "{} {}: {}",
-            error.code, error.place.path, error.message
+            error.code, error.span.path, error.message
         ));
     }
     let pipelines = workspace.pipelines(&*engine(), &[]).unwrap();
@@ -101,7 +101,7 @@ fn output(root: &Path, sink: &SinkNode) -> Output {
     // The other columns of the quarantine name steps, titles and the run, which may change freely.
     let record =
         |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap()["record"].to_string();
-    let is_quarantine = sink.route == Route::Invalid;
+    let is_quarantine = sink.route == RowRoute::Invalid;
     let mut lines: Vec<String> = text
         .lines()
         .map(|line| {
@@ -130,8 +130,8 @@ fn output(root: &Path, sink: &SinkNode) -> Output {
     }
 }
 
-fn rows(text: &str, columns: &[String], location: &Location) -> Vec<BTreeMap<String, String>> {
-    let Format::Csv(options) = &location.format else {
+fn rows(text: &str, columns: &[String], location: &DataLocation) -> Vec<BTreeMap<String, String>> {
+    let StorageFormat::Csv(options) = &location.format else {
         let object =
             |line: &str| serde_json::from_str::<BTreeMap<String, serde_json::Value>>(line).unwrap();
         return text

@@ -4,7 +4,7 @@ use super::{DataFusionScope, constant, is_float, is_time, number, typed};
 use crate::translate::{PERIODS, bare, is_nested};
 use crate::{EmitResult, Unsupported};
 use runi_model::types::DataType;
-use runi_sql::resolved::{Aggregate, Scalar, SortKey, Window};
+use runi_sql::resolved::{AggregateCall, OverClause, Scalar, SortKey};
 
 /// Runi uses them as they are, for values that are not lists or structs.
 const PLAIN: &str = "abs acos ascii asin atan atan2 btrim cbrt character_length chr concat concat_ws contains cos current_date degrees \
@@ -111,7 +111,7 @@ impl DataFusionScope<'_> {
             .join(", "))
     }
 
-    pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> EmitResult<String> {
+    pub(super) fn aggregate(&self, call: &AggregateCall, ty: &DataType) -> EmitResult<String> {
         let name = call.name.as_str();
         let rejected = || Unsupported::new(format!("this call of `{name}`"));
         let order = if call.order.is_empty() {
@@ -211,7 +211,7 @@ impl DataFusionScope<'_> {
     }
 
     /// The `over (…)` clause of a window function, with a leading space.
-    fn over_clause(&self, call: &Aggregate, window: &Window) -> EmitResult<String> {
+    fn over_clause(&self, call: &AggregateCall, window: &OverClause) -> EmitResult<String> {
         // DataFusion converts the offset of a range to the type of the key.
         if call.distinct
             || window.frame.starts_with("range")

@@ -11,7 +11,7 @@ use crate::dialect::second_digits;
 use crate::translate::{bare, case, chain, constant, is_float, is_nested, is_time, parts};
 use crate::{EmitResult, Unsupported, quote};
 use runi_model::schema::Schema;
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
 use runi_sql::resolved::{Scalar, ScalarKind, resolve_expr};
 use sqlparser::keywords::ALL_KEYWORDS;
@@ -39,7 +39,7 @@ struct DataFusionScope<'a> {
 pub(super) fn expression(
     sql: &str,
     schema: &Schema,
-    bindings: &Bindings,
+    bindings: &SqlBindings,
     wanted: Option<&DataType>,
 ) -> EmitResult<(String, DataType)> {
     let mut scalar = resolve_expr(sql, schema, bindings)?;

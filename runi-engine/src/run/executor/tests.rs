@@ -8,8 +8,8 @@ use datafusion::catalog::streaming::StreamingTable;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::streaming::PartitionStream;
 use runi_model::contract::OnFail;
-use runi_model::ir::Origin;
 use runi_model::ir::QueryNode;
+use runi_model::ir::SourceOrigin;
 use runi_sql::{QuerySession, RunClock, SessionOptions};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -63,7 +63,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
             tree_of: vec![0, 1],
         },
         trees: (0..2)
-            .map(|root| Tree {
+            .map(|root| StageTree {
                 root: NodeId(root),
                 stages: BTreeMap::new(),
             })
@@ -78,7 +78,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         slices: BTreeMap::new(),
         start: None,
         stream: None,
-        claims: Default::default(),
+        output_locks: Default::default(),
         last_outputs: Arc::default(),
         needed_rows: std::collections::BTreeMap::new(),
         connectors: runi_io::connector::Connectors::default(),
@@ -102,9 +102,9 @@ fn executor() -> (Executor, Vec<TreeInput>) {
     let settings = ExecutorSettings {
         pipeline: Arc::new(Pipeline::new(
             "",
-            Origin {
+            SourceOrigin {
                 line: 1,
-                ..Origin::default()
+                ..SourceOrigin::default()
             },
             "dev",
         )),
@@ -116,7 +116,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
     };
     Executor::new(
         compiled,
-        Senders {
+        OutputSenders {
             sinks: Vec::new(),
             quarantine: mpsc::channel(1).0,
         },
@@ -139,7 +139,7 @@ fn a_panic_ends_a_run_with_an_error() {
         .recv_timeout(Duration::from_secs(60))
         .expect("the run hangs");
     assert!(
-        matches!(result, Err(EngineError::Engine { .. })),
+        matches!(result, Err(EngineError::Other { .. })),
         "{result:?}"
     );
 }

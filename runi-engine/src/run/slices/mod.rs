@@ -1,7 +1,7 @@
 //! Steps that another process computes, so that they have limits of their own.
 //!
 //! That process is a function from rows to rows. The run still reads all sources, counts all rows and writes all outputs, so the process
-//! needs no data, no network and no secret. Each connection begins with a [`Task`](wire::Task), and the process forgets it at its end.
+//! needs no data, no network and no secret. Each connection begins with a [`SliceTask`](wire::SliceTask), and the process forgets it at its end.
 //! See `docs/adr/0049-a-step-in-a-slice-is-a-function.md`.
 
 mod query;
@@ -14,25 +14,25 @@ pub(super) use rows::RemoteRows;
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
 use runi_sql::plugin::PluginCalls;
-use runi_sql::{Evaluation, SizeLimits};
+use runi_sql::{EvaluationContext, SizeLimits};
 use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
-use wire::{Failure, Task, Work};
+use wire::{RemoteStepError, SliceTask, SliceWork};
 
 /// A connection between a run and the process of a step.
 #[cfg(unix)]
-pub type Connection = std::os::unix::net::UnixStream;
+pub type SliceConnection = std::os::unix::net::UnixStream;
 /// A connection between a run and the process of a step.
 #[cfg(not(unix))]
-pub type Connection = std::net::TcpStream;
+pub type SliceConnection = std::net::TcpStream;
 
 /// The process that computes a step.
 #[derive(Clone)]
 pub struct StepSlice {
     /// Opens a connection whose other end is passed to [`serve_step`].
-    pub connect: Arc<dyn Fn() -> io::Result<Connection> + Send + Sync>,
+    pub connect: Arc<dyn Fn() -> io::Result<SliceConnection> + Send + Sync>,
     /// The memory in bytes that joins, sorts and aggregates can use there before they spill to disk.
     pub memory_limit: usize,
     /// The number of threads that compute a `select` there. `None` means as many as the run has.
@@ -50,15 +50,19 @@ impl fmt::Debug for StepSlice {
 
 /// How a run talks to the slice of a step.
 #[derive(Debug, Clone)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteStep {
     pub(crate) step: String,
     pub(crate) slice: StepSlice,
-    pub(crate) evaluation: Evaluation,
+    pub(crate) evaluation: EvaluationContext,
 }
 
-impl Remote {
+impl RemoteStep {
     /// `inputs` has a batch without rows for each input.
-    fn start(&self, mut work: Work, inputs: &[RecordBatch]) -> Result<Connection, EngineError> {
+    fn start(
+        &self,
+        mut work: SliceWork,
+        inputs: &[RecordBatch],
+    ) -> Result<SliceConnection, EngineError> {
         let (now, sizes) = (
             self.evaluation.clock.0,
             SizeLimits::in_config(&self.evaluation.options),
@@ -68,7 +72,7 @@ impl Remote {
             work.plugins(),
             PluginCalls::in_config(&self.evaluation.options).is_some_and(|calls| calls.reveals),
         );
-        let task = Task {
+        let task = SliceTask {
             step: self.step.clone(),
             clock,
             sizes,
@@ -84,10 +88,10 @@ impl Remote {
 
     fn answer<T: DeserializeOwned>(
         &self,
-        connection: &Connection,
+        connection: &SliceConnection,
     ) -> Result<(T, Vec<RecordBatch>), EngineError> {
-        let (answer, batches) =
-            wire::receive::<Result<T, Failure>>(connection).map_err(|error| self.lost(error))?;
+        let (answer, batches) = wire::receive::<Result<T, RemoteStepError>>(connection)
+            .map_err(|error| self.lost(error))?;
         Ok((
             answer.map_err(|failure| failure.into_error(&self.step))?,
             batches,
@@ -111,24 +115,24 @@ impl Remote {
 
 /// Computes a step for the run at the other end, until it closes the connection. The run gets all errors. What does not fit into memory is
 /// written to encrypted files in `directory`.
-pub fn serve_step(connection: &Connection, directory: &Path) {
+pub fn serve_step(connection: &SliceConnection, directory: &Path) {
     let serve = || {
-        let (mut task, inputs) = wire::receive::<Task>(connection).map_err(run_is_gone)?;
+        let (mut task, inputs) = wire::receive::<SliceTask>(connection).map_err(run_is_gone)?;
         let evaluation = task.evaluation();
         match &task.work {
-            Work::Rows(node) => rows::serve(connection, node, &inputs, evaluation),
-            Work::Query(work) => {
+            SliceWork::Rows(node) => rows::serve(connection, node, &inputs, evaluation),
+            SliceWork::Query(work) => {
                 query::serve(connection, &task, work, &inputs, &evaluation, directory)
             }
         }
     };
     if let Err(error) = serve() {
         // If this fails, the run does not wait for an answer any more.
-        let _ = wire::send(connection, &Err::<(), _>(Failure::of(error)), &[]);
+        let _ = wire::send(connection, &Err::<(), _>(RemoteStepError::of(error)), &[]);
     }
     let _ = connection.shutdown(std::net::Shutdown::Both);
 }
 
 fn run_is_gone(error: io::Error) -> EngineError {
-    EngineError::engine("cannot exchange rows with the run")(error)
+    EngineError::context("cannot exchange rows with the run")(error)
 }

@@ -3,12 +3,12 @@
 //! The run sends one view after another, the largest last. A message without a batch ends a view. The slice spools them, because it cannot
 //! know in which order the plan reads them. Only the last one can stream. Meanwhile, the slice sends the result.
 
-use super::wire::{self, Failure, QueryWork, Task, Work};
-use super::{Connection, Remote, run_is_gone};
+use super::wire::{self, QueryWork, RemoteStepError, SliceTask, SliceWork};
+use super::{RemoteStep, SliceConnection, run_is_gone};
 use crate::error::EngineError;
 use crate::run::executor::join;
 use crate::run::feed_writer::FeedWriter;
-use crate::run::query::{Batches, QueryPlan};
+use crate::run::query::{QueryBatches, QueryPlan};
 use crate::run::start_workers;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
@@ -16,7 +16,7 @@ use datafusion::catalog::TableProvider;
 use futures::StreamExt;
 use futures::executor::{block_on, block_on_stream};
 use runi_model::ir::{NodeId, QueryNode};
-use runi_sql::{Evaluation, QuerySession, SessionOptions};
+use runi_sql::{EvaluationContext, QuerySession, SessionOptions};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::Shutdown;
@@ -31,7 +31,7 @@ use tokio::task::JoinSet;
 const DEPTH: usize = 2;
 
 #[derive(Serialize, Deserialize)]
-enum Answer {
+enum QueryResponse {
     /// The message has a batch of the result.
     Rows,
     Done {
@@ -40,7 +40,7 @@ enum Answer {
 }
 
 pub(crate) struct RemoteQuery {
-    remote: Remote,
+    remote: RemoteStep,
     query: QueryNode,
     inputs: Vec<(NodeId, Option<usize>)>,
     schema: SchemaRef,
@@ -49,9 +49,9 @@ pub(crate) struct RemoteQuery {
 }
 
 /// Closes a connection that several threads use, so that neither they nor the other end wait for it.
-struct Closing<C: Deref<Target = Connection>>(pub C);
+struct CloseOnDrop<C: Deref<Target = SliceConnection>>(pub C);
 
-impl<C: Deref<Target = Connection>> Drop for Closing<C> {
+impl<C: Deref<Target = SliceConnection>> Drop for CloseOnDrop<C> {
     fn drop(&mut self) {
         let _ = self.0.shutdown(Shutdown::Both);
     }
@@ -60,7 +60,7 @@ impl<C: Deref<Target = Connection>> Drop for Closing<C> {
 impl RemoteQuery {
     /// `plan` only tells what the query reads and returns. `rows` has the estimated number of rows of each view.
     pub(crate) fn new(
-        remote: Remote,
+        remote: RemoteStep,
         query: &QueryNode,
         plan: &QueryPlan,
         rows: &BTreeMap<NodeId, usize>,
@@ -90,11 +90,11 @@ impl RemoteQuery {
     /// Like [`QueryPlan::execute`]. `views` has the schema and the rows of each input.
     pub(crate) fn execute(
         self,
-        mut views: BTreeMap<NodeId, (SchemaRef, Batches)>,
+        mut views: BTreeMap<NodeId, (SchemaRef, QueryBatches)>,
         workers: usize,
         row_bytes: usize,
         batch_rows: usize,
-    ) -> Result<Vec<Batches>, EngineError> {
+    ) -> Result<Vec<QueryBatches>, EngineError> {
         let Self {
             remote,
             query,
@@ -110,7 +110,7 @@ impl RemoteQuery {
 
         let workers = remote.slice.workers.unwrap_or(workers);
         let connection = Arc::new(remote.start(
-            Work::Query(QueryWork {
+            SliceWork::Query(QueryWork {
                 query,
                 inputs,
                 workers,
@@ -121,7 +121,7 @@ impl RemoteQuery {
         )?);
 
         let (results, receiver) = mpsc::channel(DEPTH);
-        let shared = Arc::new((Mutex::new(receiver), Closing(Arc::clone(&connection))));
+        let shared = Arc::new((Mutex::new(receiver), CloseOnDrop(Arc::clone(&connection))));
         // The result is complete when the slice says so, even if a view is not.
         let (to_slice, errors) = (Arc::clone(&connection), results.downgrade());
         let sending = remote.clone();
@@ -164,13 +164,13 @@ fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), EngineError> {
         .name("slice".to_owned())
         .spawn(work)
         .map(drop)
-        .map_err(EngineError::engine("cannot start a thread"))
+        .map_err(EngineError::context("cannot start a thread"))
 }
 
 fn send_views(
-    remote: &Remote,
-    connection: &Connection,
-    views: Vec<Batches>,
+    remote: &RemoteStep,
+    connection: &SliceConnection,
+    views: Vec<QueryBatches>,
 ) -> Result<(), EngineError> {
     use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
     for view in views {
@@ -190,8 +190,8 @@ fn send_views(
 
 /// Returns the number of groups that `@min_group` has left out. `pass_on` says whether more rows are needed.
 fn receive_result(
-    remote: &Remote,
-    connection: &Connection,
+    remote: &RemoteStep,
+    connection: &SliceConnection,
     schema: &SchemaRef,
     mut pass_on: impl FnMut(RecordBatch) -> bool,
 ) -> Result<u64, EngineError> {
@@ -205,8 +205,8 @@ fn receive_result(
 
     loop {
         let batches = match remote.answer(connection)? {
-            (Answer::Done { left_out }, _) => return Ok(left_out),
-            (Answer::Rows, batches) => batches,
+            (QueryResponse::Done { left_out }, _) => return Ok(left_out),
+            (QueryResponse::Rows, batches) => batches,
         };
         for batch in batches {
             let batch = if types(&batch.schema()) == types(schema) {
@@ -222,11 +222,11 @@ fn receive_result(
 }
 
 pub(super) fn serve(
-    connection: &Connection,
-    task: &Task,
+    connection: &SliceConnection,
+    task: &SliceTask,
     work: &QueryWork,
     inputs: &[RecordBatch],
-    evaluation: &Evaluation,
+    evaluation: &EvaluationContext,
     directory: &Path,
 ) -> Result<(), EngineError> {
     let mut feeds: Vec<FeedWriter> = inputs
@@ -263,10 +263,10 @@ pub(super) fn serve(
 }
 
 fn session(
-    task: &Task,
+    task: &SliceTask,
     workers: usize,
     batch_rows: usize,
-    evaluation: &Evaluation,
+    evaluation: &EvaluationContext,
     directory: &Path,
 ) -> Result<QuerySession, EngineError> {
     let limits = SessionOptions {
@@ -280,7 +280,7 @@ fn session(
 
 /// Receives the rows of `feeds` in their order, and sends the result.
 fn compute(
-    connection: &Connection,
+    connection: &SliceConnection,
     step: &str,
     plan: QueryPlan,
     mut feeds: Vec<FeedWriter>,
@@ -307,7 +307,7 @@ fn compute(
     );
 
     std::thread::scope(|scope| {
-        let _closing = Closing(connection);
+        let _closing = CloseOnDrop(connection);
         let listen = || {
             // An incomplete view stays open, so that the query cannot end with a wrong result.
             if streamed
@@ -321,7 +321,7 @@ fn compute(
         };
         std::thread::Builder::new()
             .spawn_scoped(scope, listen)
-            .map_err(EngineError::engine("cannot start a thread"))?;
+            .map_err(EngineError::context("cannot start a thread"))?;
 
         let answer =
             async { send_result(connection, plan.execute(step, row_bytes, batch_rows)?).await };
@@ -332,10 +332,10 @@ fn compute(
             }
         });
         let answer = result
-            .map(|()| Answer::Done {
+            .map(|()| QueryResponse::Done {
                 left_out: left_out.load(Relaxed),
             })
-            .map_err(Failure::of);
+            .map_err(RemoteStepError::of);
         let _ = wire::send(connection, &answer, &[]);
 
         // The thread that listens may wait until somebody takes its rows.
@@ -345,7 +345,7 @@ fn compute(
     })
 }
 
-fn receive_view(connection: &Connection, feed: &FeedWriter) -> Result<(), EngineError> {
+fn receive_view(connection: &SliceConnection, feed: &FeedWriter) -> Result<(), EngineError> {
     for partition in 0.. {
         match wire::receive::<()>(connection).map_err(run_is_gone)?.1 {
             batches if batches.is_empty() => break,
@@ -355,7 +355,10 @@ fn receive_view(connection: &Connection, feed: &FeedWriter) -> Result<(), Engine
     feed.close()
 }
 
-async fn send_result(connection: &Connection, partitions: Vec<Batches>) -> Result<(), EngineError> {
+async fn send_result(
+    connection: &SliceConnection,
+    partitions: Vec<QueryBatches>,
+) -> Result<(), EngineError> {
     let (sender, mut receiver) = mpsc::channel(DEPTH);
     let mut tasks = JoinSet::new();
     for mut batches in partitions {
@@ -369,7 +372,12 @@ async fn send_result(connection: &Connection, partitions: Vec<Batches>) -> Resul
     }
     drop(sender);
     while let Some(batch) = receiver.recv().await {
-        wire::send(connection, &Ok::<_, Failure>(Answer::Rows), &[batch?]).map_err(run_is_gone)?;
+        wire::send(
+            connection,
+            &Ok::<_, RemoteStepError>(QueryResponse::Rows),
+            &[batch?],
+        )
+        .map_err(run_is_gone)?;
     }
     // After a panic, the result is not complete.
     join(tasks).await

@@ -1,38 +1,38 @@
 //! A row-level step in a slice. The run sends a batch, and waits for its result.
 
-use super::wire::{self, Failure, Work};
-use super::{Connection, Remote, run_is_gone};
+use super::wire::{self, RemoteStepError, SliceWork};
+use super::{RemoteStep, SliceConnection, run_is_gone};
 use crate::error::EngineError;
-use crate::quarantine::Reason;
+use crate::quarantine::QuarantineReason;
 use crate::steps::{FailedRows, RowStep, StepOutput};
 use arrow::array::{AsArray, RecordBatch, UInt32Array};
 use arrow::datatypes::{SchemaRef, UInt32Type};
-use runi_io::rows::{Chunk, RawCell, RawRecords, Rows};
+use runi_io::rows::{RawCell, RawRecords, RowBatch, SourceChunk};
 use runi_model::contract::OnFail;
 use runi_model::ir::RowsNode;
 use runi_model::lock;
-use runi_sql::Evaluation;
+use runi_sql::EvaluationContext;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex};
 
 /// A [`StepOutput`] without its rows. These follow: first those that have passed, then those of each item of `failed`. Each batch of rows is
 /// followed by one with their positions in the input.
 #[derive(Serialize, Deserialize)]
-struct Applied {
+struct StepOutputHeader {
     filtered: Vec<(usize, u64)>,
     violations: Vec<u64>,
-    failed: Vec<(Vec<Vec<Reason>>, OnFail)>,
+    failed: Vec<(Vec<Vec<QuarantineReason>>, OnFail)>,
 }
 
 pub(crate) struct RemoteRows {
-    remote: Remote,
+    remote: RemoteStep,
     node: RowsNode,
     /// Each worker needs a connection while it waits for a result.
-    idle: Mutex<Vec<Connection>>,
+    idle: Mutex<Vec<SliceConnection>>,
 }
 
 impl RemoteRows {
-    pub(crate) fn new(remote: Remote, node: RowsNode) -> Self {
+    pub(crate) fn new(remote: RemoteStep, node: RowsNode) -> Self {
         Self {
             remote,
             node,
@@ -41,19 +41,23 @@ impl RemoteRows {
     }
 
     /// Like [`RowStep::apply`]. `schema` is that of the rows that pass.
-    pub(crate) fn apply(&self, rows: &Rows, schema: &SchemaRef) -> Result<StepOutput, EngineError> {
+    pub(crate) fn apply(
+        &self,
+        rows: &RowBatch,
+        schema: &SchemaRef,
+    ) -> Result<StepOutput, EngineError> {
         let idle = lock(&self.idle).pop();
         let connection = match idle {
             Some(connection) => connection,
             None => self.remote.start(
-                Work::Rows(self.node.clone()),
+                SliceWork::Rows(self.node.clone()),
                 &[RecordBatch::new_empty(rows.batch.schema())],
             )?,
         };
         // If the slice does not take the batch, its answer says why.
         let _ = wire::send(&connection, &(), std::slice::from_ref(&rows.batch))
             .map_err(|_| connection.shutdown(std::net::Shutdown::Write));
-        let (applied, batches) = self.remote.answer::<Applied>(&connection)?;
+        let (applied, batches) = self.remote.answer::<StepOutputHeader>(&connection)?;
         lock(&self.idle).push(connection);
         output(applied, batches, rows)
             .filter(|output| output.rows.batch.schema() == *schema)
@@ -62,7 +66,11 @@ impl RemoteRows {
 }
 
 /// Gives the rows their origins back. `None` if the answer does not fit the input.
-fn output(applied: Applied, batches: Vec<RecordBatch>, input: &Rows) -> Option<StepOutput> {
+fn output(
+    applied: StepOutputHeader,
+    batches: Vec<RecordBatch>,
+    input: &RowBatch,
+) -> Option<StepOutput> {
     let mut batches = batches.into_iter();
     let mut next = || {
         let (batch, positions) = (batches.next()?, batches.next()?);
@@ -75,7 +83,7 @@ fn output(applied: Applied, batches: Vec<RecordBatch>, input: &Rows) -> Option<S
                 .values()
                 .iter()
                 .all(|row| (*row as usize) < input.len());
-        fits.then(|| Rows {
+        fits.then(|| RowBatch {
             batch,
             origin: input.origin.as_ref().map(|origin| origin.take(positions)),
         })
@@ -98,10 +106,10 @@ fn output(applied: Applied, batches: Vec<RecordBatch>, input: &Rows) -> Option<S
 }
 
 pub(super) fn serve(
-    connection: &Connection,
+    connection: &SliceConnection,
     node: &RowsNode,
     inputs: &[RecordBatch],
-    evaluation: Evaluation,
+    evaluation: EvaluationContext,
 ) -> Result<(), EngineError> {
     let input = inputs
         .first()
@@ -110,7 +118,7 @@ pub(super) fn serve(
 
     loop {
         for batch in wire::receive::<()>(connection).map_err(run_is_gone)?.1 {
-            let chunk = Chunk {
+            let chunk = SourceChunk {
                 source: "".into(),
                 file: "".into(),
                 raw: Box::new(InRun),
@@ -120,7 +128,7 @@ pub(super) fn serve(
                 filtered,
                 failed,
                 violations,
-            } = step.apply(Rows::from_chunk(batch, chunk))?;
+            } = step.apply(RowBatch::from_chunk(batch, chunk))?;
 
             let mut batches = Vec::new();
             for rows in std::iter::once(&rows).chain(failed.iter().map(|failed| &failed.rows)) {
@@ -134,7 +142,7 @@ pub(super) fn serve(
                 let positions = RecordBatch::try_from_iter([("row", positions as _)]);
                 batches.extend([
                     rows.batch.clone(),
-                    positions.map_err(EngineError::engine("cannot number the rows of a step"))?,
+                    positions.map_err(EngineError::context("cannot number the rows of a step"))?,
                 ]);
             }
 
@@ -144,7 +152,7 @@ pub(super) fn serve(
                 .collect();
             wire::send(
                 connection,
-                &Ok::<_, Failure>(Applied {
+                &Ok::<_, RemoteStepError>(StepOutputHeader {
                     filtered,
                     violations,
                     failed,

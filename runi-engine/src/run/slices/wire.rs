@@ -2,7 +2,7 @@
 //!
 //! A message is a value as JSON, any number of batches as Arrow IPC, and an empty part. Each part follows its length.
 
-use super::Connection;
+use super::SliceConnection;
 use crate::error::EngineError;
 use crate::run::spool::{decode, encode};
 use arrow::array::RecordBatch;
@@ -11,10 +11,10 @@ use base64::engine::general_purpose::STANDARD;
 use chrono::DateTime;
 use runi_io::StorageError;
 use runi_model::ir::{NodeId, Plugin, PluginFiles, QueryNode, RowsNode, plugins_in_mut};
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use runi_plugin::PluginError;
 use runi_sql::plugin::PluginCalls;
-use runi_sql::{Evaluation, QueryError, RunClock, SizeLimits};
+use runi_sql::{EvaluationContext, QueryError, RunClock, SizeLimits};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -23,23 +23,23 @@ use std::sync::Arc;
 
 /// The first message of a connection. It has a batch without rows for each input.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Task {
+pub(super) struct SliceTask {
     pub step: String,
     /// The seconds and nanoseconds of `now()`.
     pub clock: (i64, u32),
     /// Those of the run, so that the same rows pass wherever the step runs.
     pub sizes: SizeLimits,
     pub memory_limit: usize,
-    pub work: Work,
+    pub work: SliceWork,
     /// The files of the plugins of the step in base64, by the name of the plugin and by path.
     pub plugins: BTreeMap<String, BTreeMap<String, String>>,
     /// Whether errors may quote these plugins.
     pub reveals: bool,
 }
 
-impl Task {
+impl SliceTask {
     /// What the run has for its own expressions. This also gives the plugins their files.
-    pub(super) fn evaluation(&mut self) -> Evaluation {
+    pub(super) fn evaluation(&mut self) -> EvaluationContext {
         for plugin in plugins_in_mut(self.work.bindings()).map(Arc::make_mut) {
             let files = self.plugins.get(&plugin.name).into_iter().flatten();
             plugin.files = PluginFiles(Arc::new(
@@ -50,19 +50,20 @@ impl Task {
         }
         let clock =
             RunClock(DateTime::from_timestamp(self.clock.0, self.clock.1).unwrap_or_default());
-        Evaluation::with_sizes(clock, self.sizes).with_plugins(PluginCalls::new(self.reveals))
+        EvaluationContext::with_sizes(clock, self.sizes)
+            .with_plugins(PluginCalls::new(self.reveals))
     }
 }
 
-impl Work {
-    fn bindings(&mut self) -> &mut Bindings {
+impl SliceWork {
+    fn bindings(&mut self) -> &mut SqlBindings {
         match self {
             Self::Rows(rows) => &mut rows.bindings,
             Self::Query(QueryWork { query, .. }) => &mut query.bindings,
         }
     }
 
-    /// For [`Task::plugins`].
+    /// For [`SliceTask::plugins`].
     pub(super) fn plugins(&mut self) -> BTreeMap<String, BTreeMap<String, String>> {
         let files = |plugin: &Plugin| {
             plugin
@@ -79,7 +80,7 @@ impl Work {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Work {
+pub(super) enum SliceWork {
     Rows(RowsNode),
     Query(QueryWork),
 }
@@ -96,14 +97,14 @@ pub(super) struct QueryWork {
 
 /// An error of a step, which keeps its code.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Failure {
+pub(super) enum RemoteStepError {
     Query(String),
     OutOfMemory(String),
     Plugin(Box<PluginError>),
     Other(String),
 }
 
-impl Failure {
+impl RemoteStepError {
     pub(super) fn of(error: EngineError) -> Self {
         match error {
             EngineError::Sql(QueryError::Query { message, .. }) => Self::Query(message),
@@ -124,7 +125,7 @@ impl Failure {
                 reading: None,
                 error,
             }),
-            Self::Other(message) => EngineError::Engine {
+            Self::Other(message) => EngineError::Other {
                 context: format!("step `{stage}` failed"),
                 message,
             },
@@ -133,7 +134,7 @@ impl Failure {
 }
 
 pub(super) fn send(
-    mut connection: &Connection,
+    mut connection: &SliceConnection,
     value: &impl Serialize,
     batches: &[RecordBatch],
 ) -> io::Result<()> {
@@ -150,7 +151,7 @@ pub(super) fn send(
 }
 
 pub(super) fn receive<T: DeserializeOwned>(
-    connection: &Connection,
+    connection: &SliceConnection,
 ) -> io::Result<(T, Vec<RecordBatch>)> {
     let value = serde_json::from_slice(&part(connection)?)?;
     let mut batches = Vec::new();
@@ -162,7 +163,7 @@ pub(super) fn receive<T: DeserializeOwned>(
     }
 }
 
-fn part(mut connection: &Connection) -> io::Result<Vec<u8>> {
+fn part(mut connection: &SliceConnection) -> io::Result<Vec<u8>> {
     /// More than nearly all batches have. A wrong length must not take all memory.
     const RESERVED: u64 = 32 << 20;
     let closed = || io::Error::new(io::ErrorKind::UnexpectedEof, "the connection is closed");

@@ -1,42 +1,42 @@
 //! What a run has to know when it is a batch of a stream.
 
 use super::clock::{UNTIMED, times};
-use super::outputs::Files;
-use super::replace::Replaced;
+use super::outputs::BatchFiles;
+use super::replace::ReplacedWindows;
 use crate::error::EngineError;
-use crate::quarantine::Reason;
+use crate::quarantine::QuarantineReason;
 use crate::run::context::RunContext;
-use crate::run::quarantine_writer::{QuarantineWriter, Quarantined};
+use crate::run::quarantine_writer::{QuarantineWriter, QuarantinedRows};
 use arrow::array::RecordBatch;
 use arrow::buffer::BooleanBuffer;
 use runi_io::digests::digest;
-use runi_io::rows::Rows;
-use runi_io::sink::{Batch, PositionChange, Staged};
+use runi_io::rows::RowBatch;
+use runi_io::sink::{BatchIdentity, BoxedStagedOutput, CheckpointChange};
 use runi_io::source::OpenSource;
 use runi_model::ir::{NodeId, Pipeline};
 use runi_model::lock;
 use runi_model::record::{BatchRecord, DriftRecord, RunRecord, StageRecord, StreamRecord};
 use std::sync::Mutex;
 
-/// The name of the outputs that only store the position. No sink can have it.
-pub(crate) const POSITION: &str = "#position";
+/// The name of the outputs that only store the checkpoint. No sink can have it.
+pub(crate) const CHECKPOINT: &str = "#position";
 
 /// The complete outputs of a run, with the names of their sinks.
-pub(super) type StagedOutputs = Vec<(String, Staged)>;
+pub(super) type StagedOutputs = Vec<(String, BoxedStagedOutput)>;
 
 pub(crate) struct StreamBatch {
     sources: Vec<SourceBatch>,
     /// The tables that are as the last batch has found them.
     unchanged: Vec<NodeId>,
     pub(crate) record: StreamRecord,
-    pub(super) change: PositionChange,
-    files: Files,
+    pub(super) change: CheckpointChange,
+    files: BatchFiles,
     /// Whether the run log gets it even if it succeeds without quarantined rows.
     pub(crate) is_logged: bool,
     /// Whether its windows are computed again later. Only then are their rows quarantined and counted.
     pub(crate) is_provisional: bool,
     /// The windows whose earlier rows leave the sinks.
-    pub(crate) replaced: Option<Replaced>,
+    pub(crate) replaced: Option<ReplacedWindows>,
 }
 
 /// The part of one source.
@@ -44,8 +44,8 @@ pub(super) struct SourceBatch {
     pub(super) node: NodeId,
     pub(super) name: String,
     pub(super) source: Mutex<Option<OpenSource>>,
-    pub(super) repeated: Option<Repeated>,
-    pub(super) rejected: Vec<(Rejection, Rows)>,
+    pub(super) repeated: Option<RepeatedRows>,
+    pub(super) rejected: Vec<(TimeRejection, RowBatch)>,
     /// The drift, and the records that were skipped.
     pub(super) notes: Vec<String>,
     pub(super) stage: StageRecord,
@@ -55,12 +55,12 @@ pub(super) struct SourceBatch {
 
 /// Why a row goes to the quarantine because of its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rejection {
+pub(super) enum TimeRejection {
     Late,
     Future,
 }
 
-impl Rejection {
+impl TimeRejection {
     pub(super) fn rule(self) -> &'static str {
         if self == Self::Late { "late" } else { "future" }
     }
@@ -84,14 +84,14 @@ impl Rejection {
 
 /// The rows of a source that were also in an earlier batch.
 #[derive(Debug, Clone)]
-pub(crate) enum Repeated {
+pub(crate) enum RepeatedRows {
     /// Windows overlap, or a join needs the rows again. The time is in microseconds.
     Before { column: String, before: i64 },
     /// The source is a table that has not changed.
     All,
 }
 
-impl Repeated {
+impl RepeatedRows {
     pub(crate) fn rows(&self, batch: &RecordBatch) -> Result<BooleanBuffer, EngineError> {
         let Self::Before { column, before } = self else {
             return Ok(BooleanBuffer::new_set(batch.num_rows()));
@@ -109,8 +109,8 @@ impl StreamBatch {
         sources: Vec<SourceBatch>,
         unchanged: Vec<NodeId>,
         record: StreamRecord,
-        change: PositionChange,
-        files: Files,
+        change: CheckpointChange,
+        files: BatchFiles,
     ) -> Self {
         Self {
             sources,
@@ -146,9 +146,9 @@ impl StreamBatch {
         .take()
     }
 
-    pub(crate) fn repeated(&self, node: NodeId) -> Option<Repeated> {
+    pub(crate) fn repeated(&self, node: NodeId) -> Option<RepeatedRows> {
         if self.unchanged.contains(&node) {
-            return Some(Repeated::All);
+            return Some(RepeatedRows::All);
         }
         self.sources
             .iter()
@@ -173,7 +173,7 @@ impl StreamBatch {
                 .collect();
             for (why, rows) in &source.rejected {
                 let reasons = |_| {
-                    vec![Reason {
+                    vec![QuarantineReason {
                         rule: why.rule().to_owned(),
                         title: why.title().to_owned(),
                         error: why.error().to_owned(),
@@ -190,7 +190,7 @@ impl StreamBatch {
                     &sensitive,
                 )?;
                 // If the writer has stopped, the run fails with its error.
-                let _ = writer.sender().blocking_send(Quarantined {
+                let _ = writer.sender().blocking_send(QuarantinedRows {
                     tree: 0,
                     seq: 0,
                     batch: builder.finish()?,
@@ -200,7 +200,7 @@ impl StreamBatch {
         Ok(())
     }
 
-    /// Adds the counts of the gates, which come before all other stages.
+    /// Adds the counts of the window buffers, which come before all other stages.
     pub(crate) fn add_stages(&self, record: &mut RunRecord) {
         record
             .stages
@@ -232,9 +232,9 @@ impl StreamBatch {
     pub(crate) fn decide(
         &self,
         outputs: StagedOutputs,
-        batch: Batch,
+        batch: BatchIdentity,
         context: &RunContext,
-    ) -> Result<(StagedOutputs, Batch), EngineError> {
+    ) -> Result<(StagedOutputs, BatchIdentity), EngineError> {
         let outputs = self
             .files
             .complete(outputs, self.change.next.as_ref(), context)?;
@@ -252,10 +252,10 @@ impl StreamBatch {
 
         Ok((
             outputs,
-            Batch {
+            BatchIdentity {
                 identity,
-                position: Some(self.change.clone()),
-                is_anew: false,
+                checkpoint: Some(self.change.clone()),
+                is_forced: false,
                 ..batch
             },
         ))

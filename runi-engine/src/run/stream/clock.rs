@@ -18,9 +18,9 @@ const JUMP: i64 = 30 * DAY;
 
 /// The time of this machine.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Now(pub(super) i64);
+pub(super) struct WallTime(pub(super) i64);
 
-impl Now {
+impl WallTime {
     pub(super) fn new() -> Self {
         Self(chrono::Utc::now().timestamp_micros())
     }
@@ -33,7 +33,7 @@ impl Now {
 
 /// How far the events of a partition have come.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(super) struct Clock {
+pub(super) struct PartitionClock {
     pub(super) newest: Option<i64>,
     /// The time of the last event, if it was far ahead and the next one has to confirm it.
     jumped: Option<i64>,
@@ -41,9 +41,9 @@ pub(super) struct Clock {
     heard: i64,
 }
 
-impl Clock {
+impl PartitionClock {
     /// `has_zone` is false if the time is that of an unknown place, which may be ahead of UTC.
-    pub(super) fn observe(&mut self, time: i64, has_zone: bool, now: Now) {
+    pub(super) fn observe(&mut self, time: i64, has_zone: bool, now: WallTime) {
         let limit = if has_zone {
             now.0
         } else {
@@ -78,10 +78,10 @@ impl Clock {
 /// The time that all partitions have reached, apart from the idle ones. Each clock comes with whether its partition has unread records. Such a
 /// partition is never idle. `since` is when the stream began to listen.
 pub(super) fn present(
-    clocks: impl Iterator<Item = (Clock, bool)>,
+    clocks: impl Iterator<Item = (PartitionClock, bool)>,
     idle: i64,
     since: i64,
-    now: Now,
+    now: WallTime,
 ) -> Option<i64> {
     let (active, idle): (Vec<_>, Vec<_>) = clocks.partition(|(clock, is_behind)| {
         *is_behind || idle > 0 && now.0.saturating_sub(clock.heard.max(since)) < idle
@@ -131,7 +131,7 @@ pub(super) fn times(batch: &RecordBatch, column: &str) -> Result<(Vec<i64>, bool
             format!("`{column}` is not a timestamp"),
         ));
     };
-    let ticks = cast(found, &DataType::Int64).map_err(EngineError::engine(CONTEXT))?;
+    let ticks = cast(found, &DataType::Int64).map_err(EngineError::context(CONTEXT))?;
     let micros = |ticks: i64| match unit {
         TimeUnit::Second => ticks.saturating_mul(1_000_000),
         TimeUnit::Millisecond => ticks.saturating_mul(1_000),

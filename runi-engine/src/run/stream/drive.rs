@@ -1,12 +1,12 @@
 //! The loops around the steps of a stream.
 
-use super::Stream;
+use super::StreamRunner;
 use crate::error::EngineError;
-use crate::run::progress::Progress;
+use crate::run::progress::InputProgress;
 use crate::run::{RunOptions, RunOutcome};
-use crate::runner::Event;
+use crate::runner::RunnerEvent;
 use runi_http::RetryPolicy;
-use runi_io::Blame;
+use runi_io::ErrorCategory;
 use runi_model::ir::Pipeline;
 use runi_model::record::{RunStatus, StreamRecord};
 use std::sync::Arc;
@@ -22,14 +22,14 @@ const BATCH_RETRY: RetryPolicy =
 pub(crate) fn catch_up(
     pipeline: &Pipeline,
     options: &RunOptions,
-    on_event: &mut dyn FnMut(Event<'_>),
+    on_event: &mut dyn FnMut(RunnerEvent<'_>),
     earlier: &mut Vec<RunOutcome>,
 ) -> RunOutcome {
-    let mut stream = Stream::new(pipeline, options.clone(), false);
+    let mut stream = StreamRunner::new(pipeline, options.clone(), false);
     loop {
         let mut starts = |options: &mut RunOptions| {
-            options.progress = Arc::new(Progress::of_new_run());
-            on_event(Event::Started {
+            options.progress = Arc::new(InputProgress::of_new_run());
+            on_event(RunnerEvent::Started {
                 pipeline,
                 progress: &options.progress,
             });
@@ -38,7 +38,7 @@ pub(crate) fn catch_up(
         let Some(outcome) = stream.step(Duration::ZERO, &mut starts) else {
             continue;
         };
-        on_event(Event::Finished(&outcome));
+        on_event(RunnerEvent::Finished(&outcome));
         if !stream.is_behind() {
             return outcome;
         }
@@ -52,7 +52,7 @@ pub fn follow(
     pipeline: &Pipeline,
     options: &RunOptions,
     on_batch: &mut dyn FnMut(RunOutcome, Option<Duration>),
-) -> Option<Blame> {
+) -> Option<ErrorCategory> {
     follow_watched(pipeline, options, on_batch, &mut |_| {})
 }
 
@@ -62,8 +62,8 @@ pub fn follow_watched(
     options: &RunOptions,
     on_batch: &mut dyn FnMut(RunOutcome, Option<Duration>),
     on_step: &mut dyn FnMut(StreamRecord),
-) -> Option<Blame> {
-    let mut stream = Stream::new(pipeline, options.clone(), true);
+) -> Option<ErrorCategory> {
+    let mut stream = StreamRunner::new(pipeline, options.clone(), true);
     let mut backoff = BATCH_RETRY.backoff();
 
     while !options.interrupt.load(Relaxed) {
@@ -72,13 +72,13 @@ pub fn follow_watched(
         match stream.step(TICK, &mut |_| {}) {
             Some(outcome) if outcome.record.status == RunStatus::Interrupted => break,
             Some(outcome) if outcome.record.status == RunStatus::Failed => {
-                let blame = outcome
+                let category = outcome
                     .error
                     .as_ref()
-                    .map_or(Blame::Data, EngineError::blame);
-                if blame == Blame::Data {
+                    .map_or(ErrorCategory::Data, EngineError::category);
+                if category == ErrorCategory::Data {
                     on_batch(outcome, None);
-                    return Some(blame);
+                    return Some(category);
                 }
                 let delay = backoff.next_delay();
                 until = Instant::now() + delay;

@@ -1,16 +1,17 @@
 //! Reads the records of a log or of files, for the first time or again.
 
-use super::state::Ranges;
+use super::state::OffsetRanges;
 use crate::error::EngineError;
 use arrow::array::UInt32Array;
 use arrow::buffer::BooleanBuffer;
 use runi_formats::open_files;
-use runi_io::rows::{CellFailures, Origins, Rows};
+use runi_io::rows::{CellFailures, RowBatch, RowOrigins};
 use runi_io::secret::FileKey;
 use runi_io::source::{
-    DataFile, Decoded, Log, Offsets, OpenSource, Piece, ReadOptions, SourceSpec,
+    DataFile, DecodedBatch, LogConnection, OpenSource, PartitionOffsets, ReadOptions, SourcePiece,
+    SourceSpec,
 };
-use runi_model::ir::{ContractBinding, Location};
+use runi_model::ir::{ContractBinding, DataLocation};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -19,26 +20,26 @@ use std::sync::Arc;
 /// Held records that are further apart than this are read with separate requests.
 const GAP: u64 = 10_000;
 
-pub(super) struct Input {
+pub(super) struct StreamInput {
     pub(super) slug: String,
     pub(super) name: String,
-    pub(super) location: Location,
+    pub(super) location: DataLocation,
     pub(super) binding: Arc<ContractBinding>,
     pub(super) root: PathBuf,
     pub(super) key: Option<FileKey>,
     /// `None` for files.
-    pub(super) log: Option<Arc<dyn Log>>,
+    pub(super) log: Option<Arc<dyn LogConnection>>,
 }
 
 /// A sequence of records, each with its own offset.
 #[derive(Debug, Clone)]
-pub(super) enum Part {
+pub(super) enum InputPartition {
     Partition(i32),
     /// The offset of a record is its number.
     File(DataFile),
 }
 
-impl Part {
+impl InputPartition {
     pub(super) fn name(&self) -> String {
         match self {
             Self::Partition(partition) => partition.to_string(),
@@ -47,7 +48,7 @@ impl Part {
     }
 }
 
-impl Input {
+impl StreamInput {
     pub(super) fn spec(&self) -> SourceSpec<'_> {
         SourceSpec {
             key: self.key.as_ref(),
@@ -60,19 +61,19 @@ impl Input {
         }
     }
 
-    pub(super) fn read_log(&self, offsets: &Offsets) -> Result<Batches, EngineError> {
+    pub(super) fn read_log(&self, offsets: &PartitionOffsets) -> Result<InputBatches, EngineError> {
         let log = self
             .log
             .as_ref()
             .ok_or_else(|| EngineError::bug("cannot read a stream", "it has no log"))?;
-        Ok(Batches {
+        Ok(InputBatches {
             source: log.read(&self.spec(), offsets, &ReadOptions::default())?,
             piece: None,
         })
     }
 
-    pub(super) fn read_files(&self, files: Vec<DataFile>) -> Result<Batches, EngineError> {
-        Ok(Batches {
+    pub(super) fn read_files(&self, files: Vec<DataFile>) -> Result<InputBatches, EngineError> {
+        Ok(InputBatches {
             source: open_files(&self.spec(), files, &ReadOptions::default())?,
             piece: None,
         })
@@ -89,13 +90,13 @@ impl Input {
 }
 
 /// The batches of a source, one after the other.
-pub(super) struct Batches {
+pub(super) struct InputBatches {
     pub(super) source: OpenSource,
-    piece: Option<Box<dyn Piece>>,
+    piece: Option<Box<dyn SourcePiece>>,
 }
 
-impl Batches {
-    pub(super) fn next_batch(&mut self) -> Result<Option<Decoded>, EngineError> {
+impl InputBatches {
+    pub(super) fn next_batch(&mut self) -> Result<Option<DecodedBatch>, EngineError> {
         loop {
             if let Some(decoded) = self
                 .piece
@@ -114,14 +115,14 @@ impl Batches {
     }
 }
 
-pub(super) fn origins(rows: &Rows) -> Result<&Origins, EngineError> {
+pub(super) fn origins(rows: &RowBatch) -> Result<&RowOrigins, EngineError> {
     rows.origin
         .as_ref()
         .ok_or_else(|| EngineError::bug("cannot read a stream", "its rows have no origin"))
 }
 
 /// The offset of each row.
-pub(super) fn offsets(rows: &Rows) -> Result<Vec<u64>, EngineError> {
+pub(super) fn offsets(rows: &RowBatch) -> Result<Vec<u64>, EngineError> {
     let origins = origins(rows)?;
     let offset = |record: usize| {
         origins
@@ -137,13 +138,13 @@ pub(super) fn offsets(rows: &Rows) -> Result<Vec<u64>, EngineError> {
 
 /// Some of these rows, with their cells that could not be converted.
 pub(super) fn take(
-    rows: &Rows,
+    rows: &RowBatch,
     failures: &[CellFailures],
     indices: Vec<u32>,
-) -> Result<Decoded, EngineError> {
+) -> Result<DecodedBatch, EngineError> {
     let records = indices.len() as u64;
     if indices.len() == rows.len() {
-        return Ok(Decoded {
+        return Ok(DecodedBatch {
             rows: rows.clone(),
             failures: failures.to_vec(),
             malformed: Vec::new(),
@@ -167,8 +168,8 @@ pub(super) fn take(
 
     let rows = rows
         .take(&UInt32Array::from(indices))
-        .map_err(EngineError::engine("cannot release rows"))?;
-    Ok(Decoded {
+        .map_err(EngineError::context("cannot release rows"))?;
+    Ok(DecodedBatch {
         rows,
         failures,
         malformed: Vec::new(),
@@ -177,22 +178,22 @@ pub(super) fn take(
 }
 
 /// Reads the held records of a part again, after a start.
-pub(super) struct Again {
-    input: Arc<Input>,
-    part: Part,
-    wanted: Ranges,
+pub(super) struct HeldRecordReader {
+    input: Arc<StreamInput>,
+    part: InputPartition,
+    wanted: OffsetRanges,
     /// What is still to be opened.
     spans: VecDeque<Range<u64>>,
-    open: Option<Batches>,
+    open: Option<InputBatches>,
     missing: u64,
 }
 
-impl Again {
+impl HeldRecordReader {
     /// A log is not asked for offsets that are not `available`.
     pub(super) fn new(
-        input: &Arc<Input>,
-        part: Part,
-        wanted: Ranges,
+        input: &Arc<StreamInput>,
+        part: InputPartition,
+        wanted: OffsetRanges,
         available: Range<u64>,
     ) -> Self {
         let mut spans: VecDeque<Range<u64>> = VecDeque::new();
@@ -204,7 +205,7 @@ impl Again {
         {
             match spans.back_mut() {
                 Some(last)
-                    if matches!(part, Part::File(_))
+                    if matches!(part, InputPartition::File(_))
                         || span.start.saturating_sub(last.end) < GAP =>
                 {
                     last.end = span.end
@@ -223,22 +224,22 @@ impl Again {
         }
     }
 
-    pub(super) fn next_batch(&mut self) -> Result<Option<Decoded>, EngineError> {
+    pub(super) fn next_batch(&mut self) -> Result<Option<DecodedBatch>, EngineError> {
         loop {
             let Some(open) = &mut self.open else {
                 let Some(span) = self.spans.pop_front() else {
                     return Ok(None);
                 };
                 self.open = Some(match &self.part {
-                    Part::Partition(partition) => {
-                        self.input.read_log(&Offsets::from([(*partition, span)]))?
-                    }
-                    Part::File(file) => self.input.read_files(vec![file.clone()])?,
+                    InputPartition::Partition(partition) => self
+                        .input
+                        .read_log(&PartitionOffsets::from([(*partition, span)]))?,
+                    InputPartition::File(file) => self.input.read_files(vec![file.clone()])?,
                 });
                 continue;
             };
 
-            let Some(Decoded { rows, failures, .. }) = open.next_batch()? else {
+            let Some(DecodedBatch { rows, failures, .. }) = open.next_batch()? else {
                 open.source.reader.check_unchanged()?;
                 self.open = None;
                 continue;
@@ -261,7 +262,7 @@ impl Again {
 
     /// After the last batch, a main clause if some records were not found.
     pub(super) fn missing(&self) -> Option<String> {
-        let place = if let Part::File(file) = &self.part {
+        let place = if let InputPartition::File(file) = &self.part {
             format!("`{}`", file.name)
         } else {
             format!("partition {}", self.part.name())

@@ -3,7 +3,7 @@
 //! ```text
 //! source   what one source has read, and what is new
 //! input    reads the records of a log or a directory
-//! gate     holds them until their windows are complete, and finds those that are late
+//! window_buffer     holds them until their windows are complete, and finds those that are late
 //! spill    keeps those that do not fit into the memory in temporary files
 //! clock    decides when a window is complete: the watermark
 //! updates  with `late=update`, the windows that are written before they are final
@@ -12,17 +12,16 @@
 //! batch    what else this run has to know
 //! outputs  the position in tables and directories, and the file of each batch
 //! state    what this position contains
-//! follower the batches of a stream whose source is a table
+//! change stream the batches of a stream whose source is a table
 //! drive    the loops: until the present, or until a signal
 //! ```
 //!
 //! Only a commit changes the stored state. After any error, the state in memory is dropped and read again, as after a kill.
 
 mod batch;
+mod change_stream;
 mod clock;
 pub(super) mod drive;
-mod follower;
-mod gate;
 mod input;
 mod outputs;
 mod release;
@@ -31,24 +30,25 @@ mod source;
 mod spill;
 mod state;
 mod updates;
+mod window_buffer;
 
-pub(super) use batch::{POSITION, Repeated, StreamBatch};
-pub(super) use state::State;
+pub(super) use batch::{CHECKPOINT, RepeatedRows, StreamBatch};
+pub(super) use state::StreamState;
 
 use super::{RunOptions, RunOutcome, recover, run_batch};
 use crate::error::EngineError;
-use clock::{Now, UNTIMED, closed_by, micros};
-use follower::Follower;
-use gate::{Cut, Limits};
-use outputs::Outputs;
+use change_stream::ChangeStream;
+use clock::{UNTIMED, WallTime, closed_by, micros};
+use outputs::StreamOutputs;
 use runi_model::ir::{NodeKind, Pipeline, StreamWindow, WindowKind};
 use runi_model::record::{RunStatus, StreamRecord};
 use runi_model::types::{DataType, TimeUnit};
-use source::Source;
+use source::StreamSourceState;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
-use updates::{Updates, Windows};
+use updates::{WindowRanges, WindowUpdater};
+use window_buffer::{BatchCut, BufferLimits};
 
 #[derive(Debug, Clone)]
 pub struct StreamOptions {
@@ -61,7 +61,7 @@ pub struct StreamOptions {
     /// The most memory for held rows, in bytes. Further rows wait in temporary files.
     pub cache_bytes: usize,
     /// After this many batches, the small files of a Delta table are combined, and its old versions are deleted.
-    pub upkeep_batches: u64,
+    pub maintenance_interval: u64,
 }
 
 impl Default for StreamOptions {
@@ -71,7 +71,7 @@ impl Default for StreamOptions {
             accepts_gaps: false,
             batch_records: 500_000,
             cache_bytes: usize::MAX,
-            upkeep_batches: 100,
+            maintenance_interval: 100,
         }
     }
 }
@@ -80,27 +80,27 @@ impl Default for StreamOptions {
 const HEARTBEAT: Duration = Duration::from_secs(60);
 
 /// A stream that can make one batch after another. [`follow`] and [`run`](super::run) are loops around it.
-pub struct Stream<'p> {
+pub struct StreamRunner<'p> {
     pipeline: &'p Pipeline,
     options: RunOptions,
     follows: bool,
     /// `None` before the first step, and after an error.
-    open: Option<Open<'p>>,
+    open: Option<OpenStream<'p>>,
     logged: Option<Instant>,
 }
 
-struct Open<'p> {
+struct OpenStream<'p> {
     window: Option<&'p StreamWindow>,
-    outputs: Outputs,
-    /// Empty if it has a `follower`.
-    sources: Vec<Source>,
-    follower: Option<Follower>,
-    committed: State,
+    outputs: StreamOutputs,
+    /// Empty if it has a `change_stream`.
+    sources: Vec<StreamSourceState>,
+    change_stream: Option<ChangeStream>,
+    committed: StreamState,
     committed_at: Instant,
     /// All windows that end at this time or before are final. In microseconds.
     closed: Option<i64>,
     watermark: Option<i64>,
-    updates: Option<Updates<'p>>,
+    updates: Option<WindowUpdater<'p>>,
     /// Whether the stored state must be replaced, even without new rows.
     must_commit: bool,
     /// When it began to follow, in microseconds. No partition can have been idle before.
@@ -109,15 +109,15 @@ struct Open<'p> {
 
 /// The windows of a batch.
 #[derive(Clone, Copy)]
-enum Written<'w> {
+enum WrittenWindows<'w> {
     /// Those that are final now. `before` is where the windows were closed until this step.
     Final {
         before: Option<i64>,
     },
-    Provisional(&'w Windows),
+    Provisional(&'w WindowRanges),
 }
 
-impl<'p> Stream<'p> {
+impl<'p> StreamRunner<'p> {
     /// If it `follows`, each step looks for new records. Otherwise it only reads those that its first step finds.
     #[must_use]
     pub fn new(pipeline: &'p Pipeline, options: RunOptions, follows: bool) -> Self {
@@ -170,9 +170,9 @@ impl<'p> Stream<'p> {
         if let Some(open) = &mut self.open {
             open.outputs
                 .committed(&batch, self.pipeline, &self.options, self.follows);
-            open.follower
+            open.change_stream
                 .iter()
-                .for_each(|follower| follower.committed(self.follows));
+                .for_each(|change_stream| change_stream.committed(self.follows));
             // The user has not accepted gaps that appear later.
             self.options.stream.accepts_gaps = false;
         }
@@ -191,9 +191,9 @@ impl<'p> Stream<'p> {
         let is_new = self.open.is_none();
         let open = match &mut self.open {
             Some(open) => open,
-            none => none.insert(Open::new(pipeline, options, follows)?),
+            none => none.insert(OpenStream::new(pipeline, options, follows)?),
         };
-        if open.follower.is_some() {
+        if open.change_stream.is_some() {
             return open.follow_table(
                 pipeline,
                 options,
@@ -221,13 +221,13 @@ impl<'p> Stream<'p> {
                 .try_for_each(|source| source.look(std::mem::take(&mut wait), options))?;
         }
 
-        let now = Now::new();
+        let now = WallTime::new();
         open.read(now)?;
         let is_last = !follows && !open.is_behind();
         let before = open.closed;
         let cuts = open.advance(now, is_last && options.stream.closes);
 
-        let has_read = open.sources.iter().any(Source::has_read);
+        let has_read = open.sources.iter().any(StreamSourceState::has_read);
         let is_due = open.must_commit
             || open
                 .sources
@@ -249,7 +249,13 @@ impl<'p> Stream<'p> {
         if !commits && !is_last {
             return Ok(None);
         }
-        let batch = open.release(pipeline, options, &cuts, Written::Final { before }, commits)?;
+        let batch = open.release(
+            pipeline,
+            options,
+            &cuts,
+            WrittenWindows::Final { before },
+            commits,
+        )?;
         Ok(Some(self.with_logging(batch, commits)))
     }
 
@@ -267,7 +273,7 @@ impl<'p> Stream<'p> {
     }
 }
 
-impl<'p> Open<'p> {
+impl<'p> OpenStream<'p> {
     /// Asks the outputs where the stream stands, and reads the held records again.
     fn new(
         pipeline: &'p Pipeline,
@@ -295,7 +301,7 @@ impl<'p> Open<'p> {
             .ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
 
         recover(pipeline, options)?;
-        let (mut outputs, committed) = Outputs::find(pipeline, options, repeats)?;
+        let (mut outputs, committed) = StreamOutputs::find(pipeline, options, repeats)?;
         let mut gap = outputs.gap(pipeline);
         if !follows {
             // As with other scenarios, a restore can go back to each run.
@@ -312,16 +318,16 @@ impl<'p> Open<'p> {
             options.stream.accepts_gaps,
         )?;
 
-        let limits = Limits::new(options, stream.sources.len());
-        let follower = Follower::open(pipeline, &state, outputs.is_ahead, options)?;
+        let limits = BufferLimits::new(options, stream.sources.len());
+        let change_stream = ChangeStream::open(pipeline, &state, outputs.is_ahead, options)?;
         let mut sources = Vec::new();
         for (source, stored) in stream
             .sources
             .iter()
             .zip(state.sources)
-            .filter(|_| follower.is_none())
+            .filter(|_| change_stream.is_none())
         {
-            let mut source = Source::open(
+            let mut source = StreamSourceState::open(
                 pipeline,
                 source,
                 stream.window.as_ref(),
@@ -333,7 +339,7 @@ impl<'p> Open<'p> {
                 .attempts
                 .first()
                 .map_or(Ok(()), |attempt| source.check_repeatable(attempt))?;
-            source.note_gap(gap.take());
+            source.record_gap(gap.take());
             sources.push(source);
         }
 
@@ -345,31 +351,34 @@ impl<'p> Open<'p> {
         );
         Ok(Self {
             window: stream.window.as_ref(),
-            updates: Updates::new(stream, state.provisional, &outputs.attempts, &mut sources),
+            updates: WindowUpdater::new(stream, state.provisional, &outputs.attempts, &mut sources),
             must_commit: is_changed || outputs.is_ahead,
             outputs,
             sources,
-            follower,
+            change_stream,
             committed,
             committed_at: Instant::now(),
             closed: state.closed,
             watermark,
-            since: if follows { Now::new().0 } else { i64::MIN },
+            since: if follows { WallTime::new().0 } else { i64::MIN },
         })
     }
 
     fn is_behind(&self) -> bool {
         self.sources.iter().any(|source| source.lag() > 0)
-            || self.follower.as_ref().is_some_and(Follower::is_behind)
+            || self
+                .change_stream
+                .as_ref()
+                .is_some_and(ChangeStream::is_behind)
     }
 
     /// The windows that the watermark has passed, and that have new rows, but are not final.
-    fn stale(&self) -> Option<Windows> {
+    fn stale(&self) -> Option<WindowRanges> {
         self.updates.as_ref()?.stale(self.watermark?)
     }
 
     /// The numbers that users see. The totals are those of `state`.
-    fn progress(&self, pipeline: &Pipeline, state: &State) -> StreamRecord {
+    fn progress(&self, pipeline: &Pipeline, state: &StreamState) -> StreamRecord {
         StreamRecord {
             batches: state.batches,
             read: state.read,
@@ -377,18 +386,18 @@ impl<'p> Open<'p> {
             held: self
                 .sources
                 .iter()
-                .map(|source| source.gate.len() as u64)
+                .map(|source| source.window_buffer.len() as u64)
                 .sum(),
             lag: self
                 .sources
                 .iter()
-                .map(Source::lag)
-                .chain(self.follower.as_ref().map(Follower::lag))
+                .map(StreamSourceState::lag)
+                .chain(self.change_stream.as_ref().map(ChangeStream::lag))
                 .sum(),
             retained_bytes: self
-                .follower
+                .change_stream
                 .as_ref()
-                .and_then(|follower| follower.retained),
+                .and_then(|change_stream| change_stream.retained),
             watermark_ms: self.watermark.map(|watermark| watermark.div_euclid(1_000)),
             at_least_once: outputs::at_least_once(pipeline)
                 .map(|sink| sink.name.clone())
@@ -397,15 +406,17 @@ impl<'p> Open<'p> {
     }
 
     fn is_crowded(&self) -> bool {
-        self.sources.iter().any(|source| source.gate.is_crowded())
+        self.sources
+            .iter()
+            .any(|source| source.window_buffer.is_crowded())
     }
 
-    fn read(&mut self, now: Now) -> Result<(), EngineError> {
+    fn read(&mut self, now: WallTime) -> Result<(), EngineError> {
         // If many rows wait, only the partitions that they wait for go on.
         let behind = self
             .sources
             .iter()
-            .flat_map(Source::clocks)
+            .flat_map(StreamSourceState::clocks)
             .filter(|(_, is_behind)| *is_behind);
         let slowest = behind
             .map(|(clock, _)| clock.newest)
@@ -421,21 +432,21 @@ impl<'p> Open<'p> {
     }
 
     /// Moves the watermark. Returns the rows that this releases, for each source.
-    fn advance(&mut self, now: Now, closes_all: bool) -> Vec<Cut> {
+    fn advance(&mut self, now: WallTime, closes_all: bool) -> Vec<BatchCut> {
         let Some(window) = self.window else {
-            return self.sources.iter().map(|_| Cut::NOTHING).collect();
+            return self.sources.iter().map(|_| BatchCut::NOTHING).collect();
         };
 
         let is_crowded = self.is_crowded();
         // Files are not ordered by time, so a later one may have the first rows.
-        let waits = !is_crowded && self.sources.iter().any(Source::has_unread_files);
+        let waits = !is_crowded && self.sources.iter().any(StreamSourceState::has_unread_files);
         let idle = if is_crowded && self.is_behind() {
             0
         } else {
             micros(window.idle)
         };
         let present = clock::present(
-            self.sources.iter().flat_map(Source::clocks),
+            self.sources.iter().flat_map(StreamSourceState::clocks),
             idle,
             self.since,
             now,
@@ -459,11 +470,18 @@ impl<'p> Open<'p> {
             let last = self
                 .sources
                 .iter()
-                .filter_map(|source| Some(source.gate.latest()?.saturating_sub(source.reach().0)))
+                .filter_map(|source| {
+                    Some(
+                        source
+                            .window_buffer
+                            .latest()?
+                            .saturating_sub(source.reach().0),
+                    )
+                })
                 .max();
             after_all = last
                 .map(|last| clock::after_windows_of(last, &window.kind))
-                .max(self.updates.as_ref().and_then(Updates::last_end));
+                .max(self.updates.as_ref().and_then(WindowUpdater::last_end));
         }
 
         self.watermark = self.watermark.max(watermark).max(after_all);
@@ -483,8 +501,10 @@ impl<'p> Open<'p> {
         self.sources
             .iter()
             .map(|source| {
-                closed.map_or(Cut::NOTHING, |closed| {
-                    source.gate.cut(closed, &window.kind, source.reach())
+                closed.map_or(BatchCut::NOTHING, |closed| {
+                    source
+                        .window_buffer
+                        .cut(closed, &window.kind, source.reach())
                 })
             })
             .collect()
@@ -495,9 +515,9 @@ impl<'p> Open<'p> {
         &mut self,
         pipeline: &Pipeline,
         options: &RunOptions,
-        windows: &Windows,
+        windows: &WindowRanges,
     ) -> Result<(Pipeline, StreamBatch), EngineError> {
-        let cuts: Vec<Cut> = self
+        let cuts: Vec<BatchCut> = self
             .updates
             .iter()
             .flat_map(|updates| updates.cuts(windows, &self.sources))
@@ -506,7 +526,7 @@ impl<'p> Open<'p> {
             pipeline,
             options,
             &cuts,
-            Written::Provisional(windows),
+            WrittenWindows::Provisional(windows),
             true,
         )
     }
@@ -516,13 +536,13 @@ impl<'p> Open<'p> {
         &mut self,
         pipeline: &Pipeline,
         options: &RunOptions,
-        cuts: &[Cut],
-        written: Written<'_>,
+        cuts: &[BatchCut],
+        written: WrittenWindows<'_>,
         commits: bool,
     ) -> Result<(Pipeline, StreamBatch), EngineError> {
-        let is_provisional = matches!(written, Written::Provisional(_));
+        let is_provisional = matches!(written, WrittenWindows::Provisional(_));
         let (before, ends, replaced) = match written {
-            Written::Final { before } => {
+            WrittenWindows::Final { before } => {
                 let replaced = self
                     .updates
                     .as_mut()
@@ -536,7 +556,7 @@ impl<'p> Open<'p> {
                     replaced,
                 )
             }
-            Written::Provisional(windows) => {
+            WrittenWindows::Provisional(windows) => {
                 let ends: Vec<_> = self
                     .updates
                     .iter()
@@ -566,17 +586,17 @@ impl<'p> Open<'p> {
             .map(|(source, cut)| source.release(cut, repeats))
             .collect::<Result<Vec<_>, _>>()?;
 
-        let after = State {
+        let after = StreamState {
             batches: self.committed.batches + u64::from(commits),
             read: self.committed.read + sources.iter().map(|source| source.read).sum::<u64>(),
             late: self.committed.late + sources.iter().map(|source| source.late).sum::<u64>(),
             shape: pipeline
                 .stream
                 .as_ref()
-                .map(runi_model::ir::Stream::shape)
+                .map(runi_model::ir::StreamSpec::shape)
                 .unwrap_or_default(),
             closed: self.closed,
-            sources: self.sources.iter().map(Source::state).collect(),
+            sources: self.sources.iter().map(StreamSourceState::state).collect(),
             // If a table changes before the batch reads it, the next batch quarantines its invalid rows.
             tables: if is_provisional {
                 self.committed.tables.clone()
@@ -621,7 +641,7 @@ impl<'p> Open<'p> {
     fn unchanged_tables(
         &self,
         pipeline: &Pipeline,
-        after: &State,
+        after: &StreamState,
     ) -> impl Iterator<Item = runi_model::ir::NodeId> {
         let is_unchanged = move |name: &String| {
             after

@@ -1,25 +1,27 @@
-//! The outputs of a stream, which also keep its position.
+//! The outputs of a stream, which also keep its checkpoint.
 //!
-//! A table stores the position in the commit of its rows. A directory gets a file with the number of the batch, and then a file with the
-//! position, both in the one decision of the run. If a batch is made again, it has the same number, so its file replaces that of the first try.
+//! A table stores the checkpoint in the commit of its rows. A directory gets a file with the number of the batch, and then a file with the
+//! checkpoint, both in the one decision of the run. If a batch is made again, it has the same number, so its file replaces that of the first try.
 
-use super::batch::{POSITION, StagedOutputs, StreamBatch};
-use super::state::State;
+use super::batch::{CHECKPOINT, StagedOutputs, StreamBatch};
+use super::state::StreamState;
 use crate::error::EngineError;
 use crate::quarantine::default_sink;
 use crate::run::RunOptions;
+use crate::run::checkpoint::{RunCheckpoint, agree, gap, stored};
 use crate::run::context::RunContext;
-use crate::run::identity::series;
-use crate::run::position::{Position, agree, gap, stored};
+use crate::run::identity::writer_id;
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use runi_io::StorageError;
-use runi_io::connector::{Connector, NOTES, PendingCompaction, TableMaintenance, Target};
+use runi_io::connector::{
+    Connector, PendingCompaction, SINK_STATE_DIRECTORY, StateTarget, TableMaintenance,
+};
 use runi_io::run_log::RunLog;
-use runi_io::sink::{NO_POSITION, NewPosition, PositionChange, SinkSpec};
+use runi_io::sink::{CheckpointChange, NO_CHECKPOINT, NewCheckpoint, SinkSpec};
 use runi_model::glob::matcher;
 use runi_model::ir::{
-    Format, Location, NodeKind, Pipeline, Route, SinkNode, SourceNode, WriteMode,
+    DataLocation, NodeKind, Pipeline, RowRoute, SinkNode, SourceNode, StorageFormat, WriteMode,
 };
 use runi_model::record::FileRecord;
 use serde::Deserialize;
@@ -31,55 +33,55 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// A Delta table keeps this many of the last positions, and those with which its files were combined. A restore can go back to them.
-const KEPT_POSITIONS: usize = 20;
+/// A Delta table keeps this many of the last checkpoints, and those with which its files were combined. A restore can go back to them.
+const KEPT_CHECKPOINTS: usize = 20;
 
-pub(super) struct Outputs {
-    /// The position from which the next batch starts.
+pub(super) struct StreamOutputs {
+    /// The checkpoint from which the next batch starts.
     id: i64,
-    /// The position that each output has, by the name of its sink.
+    /// The checkpoint that each output has, by the name of its sink.
     found: BTreeMap<String, i64>,
     /// Whether an output has a batch that the others lack. The next batch replaces it.
     pub(super) is_ahead: bool,
     /// The state after this batch in each of these outputs. They may come from different attempts.
-    pub(super) attempts: Vec<State>,
-    /// The last positions, which it will delete. Each position names them, so that the next process can do this.
+    pub(super) attempts: Vec<StreamState>,
+    /// The last checkpoints, which it will delete. Each checkpoint names them, so that the next process can do this.
     pub(super) recent: VecDeque<i64>,
     /// Distinguishes the files of this stream from those of others in the same directory.
     mark: String,
-    positions: Vec<PositionFile>,
+    positions: Vec<CheckpointFile>,
     /// Those that have started, by the name of their sink.
     compactions: BTreeMap<String, Box<dyn PendingCompaction>>,
 }
 
 #[derive(Clone)]
-struct PositionFile {
+struct CheckpointFile {
     sink: String,
-    location: Location,
+    location: DataLocation,
     /// Where it is on the disk.
     path: PathBuf,
-    /// The position that it had when the stream last saw it.
+    /// The checkpoint that it had when the stream last saw it.
     id: i64,
 }
 
 /// The files that one batch writes.
-pub(super) struct Files {
+pub(super) struct BatchFiles {
     /// The sinks that get a file with its number.
     numbered: BTreeSet<String>,
-    positions: Vec<PositionFile>,
+    positions: Vec<CheckpointFile>,
 }
 
-/// The sinks that cannot store a position with their rows.
+/// The sinks that cannot store a checkpoint with their rows.
 pub(super) fn at_least_once(pipeline: &Pipeline) -> impl Iterator<Item = &SinkNode> {
-    pipeline.sinks.iter().filter(|sink| !has_position(sink))
+    pipeline.sinks.iter().filter(|sink| !has_checkpoint(sink))
 }
 
-fn has_position(sink: &SinkNode) -> bool {
+fn has_checkpoint(sink: &SinkNode) -> bool {
     sink.location.format.is_table() || sink.adds_files()
 }
 
 /// Fails if a stream with another title has added rows from the same source to the same output. That is probably this one before it was
-/// renamed, and a position belongs to a title. Only the run log can tell it, because several scenarios may add rows to one table.
+/// renamed, and a checkpoint belongs to a title. Only the run log can tell it, because several scenarios may add rows to one table.
 pub(super) fn check_not_renamed(
     pipeline: &Pipeline,
     options: &RunOptions,
@@ -92,7 +94,7 @@ pub(super) fn check_not_renamed(
     let is_read = |input: &FileRecord| {
         pipeline.nodes.iter().any(|node| match &node.kind {
             NodeKind::Source(SourceNode {
-                location: Location { path, .. },
+                location: DataLocation { path, .. },
                 only_new: true,
                 ..
             }) => {
@@ -105,8 +107,8 @@ pub(super) fn check_not_renamed(
     let sinks = pipeline
         .sinks
         .iter()
-        .filter(|sink| sink.mode == WriteMode::Append && sink.route != Route::Invalid);
-    let recorded = |location: Location| match location.database_file() {
+        .filter(|sink| sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid);
+    let recorded = |location: DataLocation| match location.database_file() {
         Some(_) => format!("{}://{}", location.format.name(), location.path),
         None => location.path,
     };
@@ -133,7 +135,7 @@ pub(super) fn check_not_renamed(
             slug: record.slug,
             ..pipeline.clone()
         };
-        if !Outputs::find(&earlier, options, true)
+        if !StreamOutputs::find(&earlier, options, true)
             .is_ok_and(|(outputs, _)| !outputs.is_later() && !outputs.is_ahead)
         {
             let why = format!(
@@ -149,30 +151,30 @@ pub(super) fn check_not_renamed(
     Ok(())
 }
 
-impl Outputs {
+impl StreamOutputs {
     /// Finds the newest state that all outputs have reached. With `repeats`, the next batch can repeat one that only some of them have.
     pub(super) fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
         repeats: bool,
-    ) -> Result<(Self, State), EngineError> {
-        let mark: String = blake3::hash(series(&options.project, pipeline).as_bytes())
+    ) -> Result<(Self, StreamState), EngineError> {
+        let mark: String = blake3::hash(writer_id(&options.project, pipeline).as_bytes())
             .to_hex()
             .chars()
             .take(12)
             .collect();
-        // If no output can keep the position, the workspace does.
+        // If no output can keep the checkpoint, the workspace does.
         let needs_own = !pipeline
             .sinks
             .iter()
-            .any(|sink| has_position(sink) && sink.route != Route::Invalid);
+            .any(|sink| has_checkpoint(sink) && sink.route != RowRoute::Invalid);
         let own = at_least_once(pipeline).next().filter(|_| needs_own);
 
         let (mut tables, mut positions) = (Vec::new(), Vec::new());
         for sink in pipeline
             .sinks
             .iter()
-            .filter(|sink| has_position(sink))
+            .filter(|sink| has_checkpoint(sink))
             .chain(own)
         {
             if sink.location.format.is_table() {
@@ -190,19 +192,19 @@ impl Outputs {
             }
 
             let path = options.root.join(&written.path);
-            let position = read_position(&path, &sink.name)?;
-            positions.push(PositionFile {
+            let checkpoint = read_checkpoint(&path, &sink.name)?;
+            positions.push(CheckpointFile {
                 sink: sink.name.clone(),
                 location,
                 path,
-                id: position.id,
+                id: checkpoint.id,
             });
-            tables.push((sink, position));
+            tables.push((sink, checkpoint));
         }
 
         let recent = tables
             .first()
-            .map(|(_, position)| recent(position, options.stream.upkeep_batches))
+            .map(|(_, checkpoint)| recent(checkpoint, options.stream.maintenance_interval))
             .unwrap_or_default();
 
         let (id, found) = match agree(
@@ -210,35 +212,35 @@ impl Outputs {
             repeats,
             options.stream.accepts_gaps && pipeline.followed_table().is_none(),
         ) {
-            // A snapshot gives all followers the same rows, also one that is new or restored.
+            // A snapshot gives all change streams the same rows, also one that is new or restored.
             Err(_) if pipeline.followed_table().is_some() => {
-                tables.sort_by_key(|(_, position)| {
-                    Reverse(position.stream.as_ref().map(|(_, after)| after.batches))
+                tables.sort_by_key(|(_, checkpoint)| {
+                    Reverse(checkpoint.stream.as_ref().map(|(_, after)| after.batches))
                 });
                 let found = tables
                     .iter()
-                    .map(|(sink, position)| (sink.name.clone(), position.id))
+                    .map(|(sink, checkpoint)| (sink.name.clone(), checkpoint.id))
                     .collect();
                 (
                     tables
                         .first()
-                        .map_or(NO_POSITION, |(_, position)| position.id),
+                        .map_or(NO_CHECKPOINT, |(_, checkpoint)| checkpoint.id),
                     found,
                 )
             }
             agreed => agreed?,
         };
 
-        let is_ahead = tables.iter().any(|(_, position)| position.id != id);
+        let is_ahead = tables.iter().any(|(_, checkpoint)| checkpoint.id != id);
         let ahead = tables
             .iter()
-            .filter(|(_, position)| position.id != id)
-            .filter_map(|(_, position)| position.stream.as_ref());
-        let attempts: Vec<State> = ahead.map(|(_, after)| after.clone()).collect();
-        let states = tables.into_iter().find_map(|(_, position)| {
-            position
+            .filter(|(_, checkpoint)| checkpoint.id != id)
+            .filter_map(|(_, checkpoint)| checkpoint.stream.as_ref());
+        let attempts: Vec<StreamState> = ahead.map(|(_, after)| after.clone()).collect();
+        let states = tables.into_iter().find_map(|(_, checkpoint)| {
+            checkpoint
                 .stream
-                .map(|(before, after)| if position.id == id { after } else { before })
+                .map(|(before, after)| if checkpoint.id == id { after } else { before })
         });
 
         Ok((
@@ -263,11 +265,11 @@ impl Outputs {
 
     /// Whether earlier runs have read something.
     pub(super) fn is_later(&self) -> bool {
-        self.id != NO_POSITION
+        self.id != NO_CHECKPOINT
     }
 
     /// Lets the sinks with a directory write the file of this batch.
-    pub(super) fn name_files(&self, pipeline: &mut Pipeline, number: u64) -> Files {
+    pub(super) fn name_files(&self, pipeline: &mut Pipeline, number: u64) -> BatchFiles {
         let mut numbered = BTreeSet::new();
         for sink in pipeline.sinks.iter_mut().filter(|sink| sink.adds_files()) {
             let name = sink.location.partition_file().unwrap_or_default();
@@ -280,7 +282,7 @@ impl Outputs {
             sink.mode = WriteMode::OVERWRITE;
             numbered.insert(sink.name.clone());
         }
-        Files {
+        BatchFiles {
             numbered,
             positions: self.positions.clone(),
         }
@@ -289,14 +291,14 @@ impl Outputs {
     /// `states` are those before and after the batch. Without them, nothing is committed.
     pub(super) fn change(
         &self,
-        states: Option<(State, State)>,
-    ) -> Result<PositionChange, EngineError> {
+        states: Option<(StreamState, StreamState)>,
+    ) -> Result<CheckpointChange, EngineError> {
         let next = states
             .map(|(before, after)| {
-                Position::of_stream(self.id, before, after, self.recent.clone().into())
+                RunCheckpoint::of_stream(self.id, before, after, self.recent.clone().into())
             })
             .transpose()?;
-        Ok(PositionChange {
+        Ok(CheckpointChange {
             start: self.id,
             found: self.found.clone(),
             refilled: BTreeSet::new(),
@@ -306,7 +308,7 @@ impl Outputs {
         })
     }
 
-    /// Notes that all outputs have got a batch, and looks after the tables.
+    /// Records that all outputs have got a batch, and looks after the tables.
     pub(super) fn committed(
         &mut self,
         batch: &StreamBatch,
@@ -314,7 +316,7 @@ impl Outputs {
         options: &RunOptions,
         follows: bool,
     ) {
-        let Some(NewPosition { id, .. }) = batch.change.next else {
+        let Some(NewCheckpoint { id, .. }) = batch.change.next else {
             return;
         };
         self.id = id;
@@ -324,18 +326,18 @@ impl Outputs {
             .map(|sink| (sink.name.clone(), id))
             .collect();
         self.positions.iter_mut().for_each(|file| file.id = id);
-        let every = options.stream.upkeep_batches;
+        let every = options.stream.maintenance_interval;
         let is_due = batch.record.batches.is_multiple_of(every);
         // So it does not have to wait for the combined files.
         let starts_early = follows && (batch.record.batches + every / 5).is_multiple_of(every);
         self.recent.extend((!is_due).then_some(id));
-        let old = if self.recent.len() > KEPT_POSITIONS {
+        let old = if self.recent.len() > KEPT_CHECKPOINTS {
             self.recent.pop_front()
         } else {
             None
         };
 
-        let series = series(&options.project, pipeline);
+        let writer_id = writer_id(&options.project, pipeline);
         for sink in &pipeline.sinks {
             let location = options.connectors.written(&sink.location);
             let Ok(Some(maintenance)) = options
@@ -345,10 +347,10 @@ impl Outputs {
             else {
                 continue;
             };
-            let target = Target {
+            let target = StateTarget {
                 root: &options.root,
                 location: &location,
-                series: &series,
+                writer_id: &writer_id,
             };
 
             // If one of these steps fails, the rows are still correct, and `runi table` can do its work.
@@ -378,7 +380,7 @@ impl Outputs {
         &mut self,
         sink: &str,
         maintenance: &dyn TableMaintenance,
-        target: &Target<'_>,
+        target: &StateTarget<'_>,
         interrupt: &Arc<AtomicBool>,
     ) -> Result<(), StorageError> {
         let combined = match self.compactions.entry(sink.to_owned()) {
@@ -392,12 +394,12 @@ impl Outputs {
     }
 }
 
-impl Files {
-    /// Leaves out the empty files, and adds those with the position.
+impl BatchFiles {
+    /// Leaves out the empty files, and adds those with the checkpoint.
     pub(super) fn complete(
         &self,
         mut outputs: StagedOutputs,
-        next: Option<&NewPosition>,
+        next: Option<&NewCheckpoint>,
         context: &RunContext,
     ) -> Result<StagedOutputs, EngineError> {
         outputs.retain(|(sink, output)| {
@@ -413,7 +415,7 @@ impl Files {
             BASE64_STANDARD.encode(&next.bytes),
         ]));
         let row = RecordBatch::try_from_iter([("position", text)])
-            .map_err(EngineError::engine("cannot store what the run has read"))?;
+            .map_err(EngineError::context("cannot store what the run has read"))?;
 
         for file in &self.positions {
             let sink = SinkNode {
@@ -428,34 +430,35 @@ impl Files {
                 &context.interrupt,
             ))?;
             // No other run can change it now, until this one has published.
-            if read_position(&file.path, &file.sink)?.id != file.id {
+            if read_checkpoint(&file.path, &file.sink)?.id != file.id {
                 return Err(EngineError::sink(
                     &file.sink,
                     "another run has written to it since this one started; run again to continue from there",
                 ));
             }
             output.write(&row)?;
-            outputs.push((POSITION.to_owned(), output.finish()?));
+            outputs.push((CHECKPOINT.to_owned(), output.finish()?));
         }
         Ok(outputs)
     }
 }
 
-/// What [`Outputs::committed`] has left to delete after this position.
-fn recent(position: &Position, upkeep_batches: u64) -> VecDeque<i64> {
-    let own = position
+/// What [`StreamOutputs::committed`] has left to delete after this checkpoint.
+fn recent(checkpoint: &RunCheckpoint, maintenance_interval: u64) -> VecDeque<i64> {
+    let own = checkpoint
         .stream
         .as_ref()
-        .filter(|(_, after)| !after.batches.is_multiple_of(upkeep_batches))
-        .map(|_| position.id);
-    let mut all: VecDeque<i64> = position.recent.iter().copied().chain(own).collect();
-    all.split_off(all.len().saturating_sub(KEPT_POSITIONS))
+        .filter(|(_, after)| !after.batches.is_multiple_of(maintenance_interval))
+        .map(|_| checkpoint.id);
+    let mut all: VecDeque<i64> = checkpoint.recent.iter().copied().chain(own).collect();
+    all.split_off(all.len().saturating_sub(KEPT_CHECKPOINTS))
 }
 
-fn read_position(path: &Path, sink: &str) -> Result<Position, EngineError> {
+fn read_checkpoint(path: &Path, sink: &str) -> Result<RunCheckpoint, EngineError> {
     #[derive(Deserialize)]
     struct Row {
-        position: String,
+        #[serde(rename = "position")]
+        checkpoint: String,
     }
 
     // A pipe or a device would never end.
@@ -472,16 +475,16 @@ fn read_position(path: &Path, sink: &str) -> Result<Position, EngineError> {
                 io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
             ) =>
         {
-            return Ok(Position::default());
+            return Ok(RunCheckpoint::default());
         }
         text => text.map_err(EngineError::io("read", path))?,
     };
 
     let bytes = serde_json::from_slice::<Row>(&text)
         .ok()
-        .and_then(|row| BASE64_STANDARD.decode(row.position).ok());
+        .and_then(|row| BASE64_STANDARD.decode(row.checkpoint).ok());
     bytes
-        .and_then(|bytes| Position::decode(&bytes).ok())
+        .and_then(|bytes| RunCheckpoint::decode(&bytes).ok())
         .ok_or_else(|| {
             EngineError::sink(
                 sink,
@@ -494,11 +497,17 @@ fn read_position(path: &Path, sink: &str) -> Result<Position, EngineError> {
 }
 
 /// The checkpoint file of a sink that is not a table.
-fn checkpoint_location(sink: &SinkNode, mark: &str) -> Location {
+fn checkpoint_location(sink: &SinkNode, mark: &str) -> DataLocation {
     let directory = if sink.adds_files() {
-        format!("{}/{NOTES}", sink.location.path.trim_end_matches('/'))
+        format!(
+            "{}/{SINK_STATE_DIRECTORY}",
+            sink.location.path.trim_end_matches('/')
+        )
     } else {
         format!("{}/streams", runi_state::DIRECTORY)
     };
-    Location::new(format!("{directory}/position-{mark}"), Format::json())
+    DataLocation::new(
+        format!("{directory}/position-{mark}"),
+        StorageFormat::json(),
+    )
 }

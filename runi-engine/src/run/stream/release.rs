@@ -1,34 +1,40 @@
-//! The rows that a gate has released, as the source of a run.
+//! The rows that a window buffer has released, as the source of a run.
 
-use super::input::Input;
-use super::spill::Spilled;
+use super::input::StreamInput;
+use super::spill::SpilledBatch;
 use runi_io::StorageError;
-use runi_io::source::{Decoded, InputFile, OpenSource, Piece, SourceReader, contract_schema};
+use runi_io::source::{
+    DecodedBatch, InputFile, OpenSource, SourcePiece, SourceReader, contract_schema,
+};
 use runi_model::lock;
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-pub(super) enum Released {
-    Rows(Decoded),
+pub(super) enum ReleasedRows {
+    Rows(DecodedBatch),
     /// The rows with these indices in a batch on the disk. The worker that gets them reads it.
-    Spilled(Spilled, Vec<u32>),
+    Spilled(SpilledBatch, Vec<u32>),
 }
 
 /// The size that a row is assumed to have, in bytes. It decides how many workers a batch gets.
 const ROW_BYTES: u64 = 64;
 
 /// `read` is what the stream has read since its last batch.
-pub(super) fn open(input: &Input, released: Vec<Released>, read: Vec<InputFile>) -> OpenSource {
-    let count = |released: &Released| match released {
-        Released::Rows(decoded) => decoded.records,
-        Released::Spilled(_, rows) => rows.len() as u64,
+pub(super) fn open(
+    input: &StreamInput,
+    released: Vec<ReleasedRows>,
+    read: Vec<InputFile>,
+) -> OpenSource {
+    let count = |released: &ReleasedRows| match released {
+        ReleasedRows::Rows(decoded) => decoded.records,
+        ReleasedRows::Spilled(_, rows) => rows.len() as u64,
     };
     let rows: u64 = released.iter().map(count).sum();
     let pieces = (0..).zip(released).map(|(seq, released)| ReleasedPiece {
         seq,
         rows: Some(released),
     });
-    let reader = Box::new(Reader {
+    let reader = Box::new(ReleasedRowsReader {
         pieces: Mutex::new(pieces.collect()),
         read,
         bytes: rows.saturating_mul(ROW_BYTES),
@@ -41,7 +47,7 @@ pub(super) fn open(input: &Input, released: Vec<Released>, read: Vec<InputFile>)
     }
 }
 
-struct Reader {
+struct ReleasedRowsReader {
     pieces: Mutex<VecDeque<ReleasedPiece>>,
     read: Vec<InputFile>,
     bytes: u64,
@@ -49,14 +55,14 @@ struct Reader {
 
 struct ReleasedPiece {
     seq: u64,
-    rows: Option<Released>,
+    rows: Option<ReleasedRows>,
 }
 
-impl SourceReader for Reader {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+impl SourceReader for ReleasedRowsReader {
+    fn next(&self) -> Result<Option<Box<dyn SourcePiece>>, StorageError> {
         Ok(lock(&self.pieces)
             .pop_front()
-            .map(|piece| Box::new(piece) as Box<dyn Piece>))
+            .map(|piece| Box::new(piece) as Box<dyn SourcePiece>))
     }
 
     fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
@@ -72,15 +78,15 @@ impl SourceReader for Reader {
     }
 }
 
-impl Piece for ReleasedPiece {
+impl SourcePiece for ReleasedPiece {
     fn seq(&self) -> u64 {
         self.seq
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
+    fn next_batch(&mut self) -> Result<Option<DecodedBatch>, StorageError> {
         match self.rows.take() {
-            Some(Released::Rows(decoded)) => Ok(Some(decoded)),
-            Some(Released::Spilled(batch, rows)) => Ok(batch.take(rows).map(Some)?),
+            Some(ReleasedRows::Rows(decoded)) => Ok(Some(decoded)),
+            Some(ReleasedRows::Spilled(batch, rows)) => Ok(batch.take(rows).map(Some)?),
             None => Ok(None),
         }
     }

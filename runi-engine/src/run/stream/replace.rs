@@ -4,7 +4,7 @@
 //! of tables do this in the commit of their rows.
 
 use super::clock::times;
-use super::updates::{Grid, Windows};
+use super::updates::{WindowGrid, WindowRanges};
 use arrow::array::{
     ArrayRef, BooleanArray, RecordBatch, TimestampMicrosecondArray, new_null_array,
 };
@@ -13,7 +13,7 @@ use arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use arrow::error::ArrowError;
 use runi_io::StorageError;
 use runi_io::rows::DELETED;
-use runi_io::sink::{Sink, Staged};
+use runi_io::sink::{BoxedStagedOutput, SinkWriter};
 use runi_model::ir::{Pipeline, SinkNode, WriteMode};
 use rustc_hash::FxHashSet;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use std::sync::Arc;
 const BATCH_ROWS: usize = 8192;
 
 /// The windows of a batch.
-pub(crate) struct Replaced {
-    pub(super) windows: Windows,
-    pub(super) grid: Grid,
+pub(crate) struct ReplacedWindows {
+    pub(super) windows: WindowRanges,
+    pub(super) grid: WindowGrid,
     /// See [`WindowUpdates::by_end`](runi_model::ir::WindowUpdates::by_end).
     pub(super) by_end: Vec<String>,
 }
 
-impl Replaced {
+impl ReplacedWindows {
     /// Lets the sinks expect rows that only delete.
     pub(super) fn prepare(&self, pipeline: &mut Pipeline) {
         for sink in &mut pipeline.sinks {
@@ -45,15 +45,15 @@ impl Replaced {
         &self,
         sink: &SinkNode,
         schema: &SchemaRef,
-        output: Box<dyn Sink>,
-    ) -> Box<dyn Sink> {
+        output: Box<dyn SinkWriter>,
+    ) -> Box<dyn SinkWriter> {
         let [column] = sink.mode.key() else {
             return output;
         };
         let edge = if self.by_end.contains(&sink.name) {
-            Grid::end
+            WindowGrid::end
         } else {
-            Grid::start
+            WindowGrid::start
         };
         let empty = self
             .windows
@@ -61,7 +61,7 @@ impl Replaced {
             .map(|window| edge(self.grid, window))
             .collect();
 
-        Box::new(Replacing {
+        Box::new(WindowReplacingWriter {
             output,
             schema: Arc::clone(schema),
             column: column.clone(),
@@ -71,8 +71,8 @@ impl Replaced {
 }
 
 #[derive(Debug)]
-struct Replacing {
-    output: Box<dyn Sink>,
+struct WindowReplacingWriter {
+    output: Box<dyn SinkWriter>,
     schema: SchemaRef,
     /// The column with an edge of the window.
     column: String,
@@ -80,7 +80,7 @@ struct Replacing {
     empty: FxHashSet<i64>,
 }
 
-impl Replacing {
+impl WindowReplacingWriter {
     fn deletions(&self, edges: &[i64]) -> Result<RecordBatch, ArrowError> {
         let column = |field: &FieldRef| match field.data_type() {
             ty @ DataType::Timestamp(_, zone) if *field.name() == self.column => Ok((
@@ -107,7 +107,7 @@ impl Replacing {
     }
 }
 
-impl Sink for Replacing {
+impl SinkWriter for WindowReplacingWriter {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         times(batch, &self.column)?
             .0
@@ -116,13 +116,13 @@ impl Sink for Replacing {
         self.output.write(batch)
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Staged, StorageError> {
+    fn finish(mut self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
         let mut edges: Vec<i64> = self.empty.drain().collect();
         edges.sort_unstable();
         for edges in edges.chunks(BATCH_ROWS) {
             let batch = self
                 .deletions(edges)
-                .map_err(StorageError::engine("cannot remove the rows of a window"))?;
+                .map_err(StorageError::context("cannot remove the rows of a window"))?;
             self.output.write(&batch)?;
         }
         self.output.finish()

@@ -1,18 +1,22 @@
 //! One source of a stream: what it has read, what is new, and what it has counted since the last batch.
 
-use super::batch::{Rejection, Repeated, SourceBatch};
-use super::clock::{Clock, DAY, Now, UNTIMED, times};
-use super::gate::{Cut, Entry, Gate, Limits, session_keys};
-use super::input::{Again, Batches, Input, Part, offsets, origins, take};
-use super::release::{self, Released};
-use super::state::{Ranges, SeenFile, SourceState, State};
+use super::batch::{RepeatedRows, SourceBatch, TimeRejection};
+use super::clock::{DAY, PartitionClock, UNTIMED, WallTime, times};
+use super::input::{
+    HeldRecordReader, InputBatches, InputPartition, StreamInput, offsets, origins, take,
+};
+use super::release::{self, ReleasedRows};
+use super::state::{OffsetRanges, SeenFile, SourceState, StreamState};
+use super::window_buffer::{BatchCut, BufferLimits, BufferedRow, WindowBuffer, session_keys};
 use crate::error::EngineError;
 use crate::run::RunOptions;
 use runi_io::digests::digest;
 use runi_io::redaction::SourcePrivacy;
-use runi_io::rewrites::Rewrites;
-use runi_io::rows::Rows;
-use runi_io::source::{DataFile, Decoded, InputFile, Offsets, content, still_has};
+use runi_io::rewrites::InputRewrites;
+use runi_io::rows::RowBatch;
+use runi_io::source::{
+    DataFile, DecodedBatch, InputFile, PartitionOffsets, content_digest, still_has,
+};
 use runi_model::contract::OnFail;
 use runi_model::ir::{EventTime, NodeId, Pipeline, StreamSource, StreamWindow, WindowKind};
 use runi_model::record::{ClauseCount, RuleCount, StageKind, StageRecord};
@@ -23,45 +27,45 @@ use std::time::{Duration, UNIX_EPOCH};
 /// The size that a record in a file is assumed to have, to limit a step.
 const RECORD_BYTES: u64 = 64;
 
-pub(super) struct Source {
+pub(super) struct StreamSourceState {
     node: NodeId,
-    input: Arc<Input>,
+    input: Arc<StreamInput>,
     time: Option<EventTime>,
     /// The columns that separate sessions.
     by: Vec<String>,
     filters_late: bool,
     privacy: SourcePrivacy,
-    /// Without `held`, which the gate knows.
+    /// Without `held`, which the window buffer knows.
     state: SourceState,
-    pub(super) gate: Gate,
+    pub(super) window_buffer: WindowBuffer,
     /// What the log had when it was last asked.
-    available: Offsets,
+    available: PartitionOffsets,
     unread: VecDeque<DataFile>,
-    news: News,
+    news: SourceActivity,
 }
 
 /// What has happened since the last batch.
 #[derive(Default)]
-struct News {
+struct SourceActivity {
     held_before: u64,
     read: u64,
     inputs: Vec<InputFile>,
     filtered: u64,
-    rejected: Vec<(Rejection, Rows)>,
+    rejected: Vec<(TimeRejection, RowBatch)>,
     /// Batches that only have malformed records.
-    malformed: Vec<Decoded>,
+    malformed: Vec<DecodedBatch>,
     drift: BTreeSet<String>,
     gaps: Vec<String>,
 }
 
-impl Source {
+impl StreamSourceState {
     /// Connects, and reads the held records again.
     pub(super) fn open(
         pipeline: &Pipeline,
         source: &StreamSource,
         window: Option<&StreamWindow>,
         mut state: SourceState,
-        limits: Limits,
+        limits: BufferLimits,
         options: &RunOptions,
     ) -> Result<Self, EngineError> {
         let found = pipeline
@@ -78,7 +82,7 @@ impl Source {
         })?;
 
         let (key, root) = (options.connectors.key(&location)?, options.root.clone());
-        let mut input = Input {
+        let mut input = StreamInput {
             slug: pipeline.slug.clone(),
             name: source.name.clone(),
             location,
@@ -104,19 +108,19 @@ impl Source {
             filters_late: window.is_some_and(|window| window.filters_late),
             privacy: SourcePrivacy::new(pipeline),
             state,
-            gate: Gate::new(limits, &options.root),
-            available: Offsets::new(),
+            window_buffer: WindowBuffer::new(limits, &options.root),
+            available: PartitionOffsets::new(),
             unread: VecDeque::new(),
-            news: News::default(),
+            news: SourceActivity::default(),
         };
 
         source.look_and_restore(Duration::ZERO, held, options.stream.accepts_gaps, options)?;
-        source.news.held_before = source.gate.len() as u64;
+        source.news.held_before = source.window_buffer.len() as u64;
         Ok(source)
     }
 
     /// Fails if records of a batch are gone whose rows the next one replaces. `replaced` is the state after this batch.
-    pub(super) fn check_repeatable(&self, replaced: &State) -> Result<(), EngineError> {
+    pub(super) fn check_repeatable(&self, replaced: &StreamState) -> Result<(), EngineError> {
         let old = replaced
             .sources
             .iter()
@@ -134,7 +138,7 @@ impl Source {
                 file,
                 seen.bytes,
                 &seen.digest,
-                &Rewrites::load(&self.input.root)?,
+                &InputRewrites::load(&self.input.root)?,
             )? {
                 return Err(self.input.gone(format!(
                     "`{}` has changed, but only some of the outputs have its earlier rows",
@@ -151,7 +155,7 @@ impl Source {
         })
     }
 
-    pub(super) fn note_gap(&mut self, gap: Option<String>) {
+    pub(super) fn record_gap(&mut self, gap: Option<String>) {
         self.news.gaps.extend(gap);
     }
 
@@ -163,7 +167,7 @@ impl Source {
     fn look_and_restore(
         &mut self,
         wait: Duration,
-        held: BTreeMap<String, Ranges>,
+        held: BTreeMap<String, OffsetRanges>,
         accepts_gaps: bool,
         options: &RunOptions,
     ) -> Result<(), EngineError> {
@@ -175,7 +179,7 @@ impl Source {
             }
             None => self.compare_files(options.connectors.files(&self.input.spec())?, &mut gaps)?,
         };
-        let parts: BTreeMap<String, Part> = parts
+        let parts: BTreeMap<String, InputPartition> = parts
             .into_iter()
             .filter(|_| !held.is_empty())
             .map(|part| (part.name(), part))
@@ -195,12 +199,12 @@ impl Source {
                 continue;
             };
 
-            let available = if let Part::Partition(partition) = part {
+            let available = if let InputPartition::Partition(partition) = part {
                 self.available.get(partition).cloned()
             } else {
                 None
             };
-            let mut again = Again::new(
+            let mut again = HeldRecordReader::new(
                 &self.input,
                 part.clone(),
                 ranges,
@@ -220,7 +224,7 @@ impl Source {
     }
 
     /// Returns the partitions whose earlier offsets still mean the same records.
-    fn compare_offsets(&mut self, gaps: &mut Vec<String>) -> Vec<Part> {
+    fn compare_offsets(&mut self, gaps: &mut Vec<String>) -> Vec<InputPartition> {
         let mut parts = Vec::new();
         for (partition, available) in &self.available {
             self.state.clocks.entry(*partition).or_default();
@@ -242,7 +246,7 @@ impl Source {
                 ));
                 *next = available.start;
             }
-            parts.push(Part::Partition(*partition));
+            parts.push(InputPartition::Partition(*partition));
         }
 
         parts
@@ -253,8 +257,8 @@ impl Source {
         &mut self,
         files: Vec<DataFile>,
         gaps: &mut Vec<String>,
-    ) -> Result<Vec<Part>, EngineError> {
-        let (now, mut parts) = (Now::new(), Vec::new());
+    ) -> Result<Vec<InputPartition>, EngineError> {
+        let (now, mut parts) = (WallTime::new(), Vec::new());
         self.state.clocks.entry(0).or_default();
         self.state
             .files
@@ -283,7 +287,7 @@ impl Source {
             let digest = if is_untouched {
                 seen.digest.clone()
             } else {
-                content(&file)?
+                content_digest(&file)?
             };
             let is_same = digest == seen.digest;
             *seen = SeenFile {
@@ -293,7 +297,7 @@ impl Source {
                 gone: None,
             };
             if is_same {
-                parts.push(Part::File(file));
+                parts.push(InputPartition::File(file));
             } else {
                 gaps.push(format!(
                     "`{}` has changed after the stream has read it",
@@ -337,7 +341,7 @@ impl Source {
     }
 
     /// The clock of each partition, and whether it has unread records.
-    pub(super) fn clocks(&self) -> impl Iterator<Item = (Clock, bool)> {
+    pub(super) fn clocks(&self) -> impl Iterator<Item = (PartitionClock, bool)> {
         self.state
             .clocks
             .iter()
@@ -356,7 +360,7 @@ impl Source {
         &mut self,
         slowest: Option<Option<i64>>,
         closed: Option<i64>,
-        now: Now,
+        now: WallTime,
     ) -> Result<(), EngineError> {
         let clocks = self
             .state
@@ -371,7 +375,7 @@ impl Source {
             return Ok(());
         }
 
-        let step = self.gate.limits.step as u64;
+        let step = self.window_buffer.limits.step as u64;
         if self.input.log.is_none() {
             let (mut files, mut bytes) = (BTreeMap::new(), 0);
             while bytes < step.saturating_mul(RECORD_BYTES)
@@ -406,7 +410,7 @@ impl Source {
                 )
             })
         };
-        let offsets: Offsets = behind.iter().filter_map(range).collect();
+        let offsets: PartitionOffsets = behind.iter().filter_map(range).collect();
         let read = self.admit_all(
             self.input.read_log(&offsets)?,
             &BTreeMap::new(),
@@ -444,10 +448,10 @@ impl Source {
 
     fn admit_all(
         &mut self,
-        mut batches: Batches,
+        mut batches: InputBatches,
         files: &BTreeMap<Arc<str>, DataFile>,
         closed: Option<i64>,
-        now: Now,
+        now: WallTime,
     ) -> Result<Vec<InputFile>, EngineError> {
         loop {
             // An error may mean that the file is still being written. `check_unchanged` then returns a better one.
@@ -462,11 +466,11 @@ impl Source {
             self.news.read += (decoded.rows.len() + decoded.malformed.len()) as u64;
             if !decoded.malformed.is_empty() {
                 let malformed = std::mem::take(&mut decoded.malformed);
-                let rows = Rows {
+                let rows = RowBatch {
                     batch: decoded.rows.batch.slice(0, 0),
                     origin: None,
                 };
-                self.news.malformed.push(Decoded {
+                self.news.malformed.push(DecodedBatch {
                     rows,
                     failures: Vec::new(),
                     records: malformed.len() as u64,
@@ -483,9 +487,13 @@ impl Source {
                 .chunk
                 .raw
                 .offset(origins.record(0))
-                .map(|(partition, _)| Part::Partition(partition));
-            let part =
-                partition.or_else(|| files.get(&origins.chunk.file).cloned().map(Part::File));
+                .map(|(partition, _)| InputPartition::Partition(partition));
+            let part = partition.or_else(|| {
+                files
+                    .get(&origins.chunk.file)
+                    .cloned()
+                    .map(InputPartition::File)
+            });
             let part = part.ok_or_else(|| {
                 EngineError::bug("cannot read a stream", "its records have no offsets")
             })?;
@@ -507,11 +515,11 @@ impl Source {
     /// Holds the rows. `arrival` tells which windows are closed, and the time. It is `None` for rows that were held before.
     fn admit(
         &mut self,
-        part: Part,
-        decoded: Decoded,
-        arrival: Option<(Option<i64>, Now)>,
+        part: InputPartition,
+        decoded: DecodedBatch,
+        arrival: Option<(Option<i64>, WallTime)>,
     ) -> Result<(), EngineError> {
-        let Decoded { rows, failures, .. } = decoded;
+        let DecodedBatch { rows, failures, .. } = decoded;
         let (times, has_zone) = match &self.time {
             Some(time) => times(&rows.batch, &time.column)?,
             None => (vec![UNTIMED; rows.len()], false),
@@ -521,7 +529,7 @@ impl Source {
         let clock = self
             .state
             .clocks
-            .entry(if let Part::Partition(partition) = part {
+            .entry(if let InputPartition::Partition(partition) = part {
                 partition
             } else {
                 0
@@ -542,7 +550,7 @@ impl Source {
                 }
                 clock.observe(time, has_zone, now);
             }
-            entries.push(Entry {
+            entries.push(BufferedRow {
                 offset,
                 time,
                 key: keys.get(row as usize).copied().unwrap_or(0),
@@ -553,7 +561,7 @@ impl Source {
         if self.filters_late {
             self.news.filtered += std::mem::take(&mut late).len() as u64;
         }
-        for (why, indices) in [(Rejection::Late, late), (Rejection::Future, early)]
+        for (why, indices) in [(TimeRejection::Late, late), (TimeRejection::Future, early)]
             .into_iter()
             .filter(|(_, indices)| !indices.is_empty())
         {
@@ -562,11 +570,11 @@ impl Source {
                 .push((why, take(&rows, &[], indices)?.rows));
         }
 
-        self.gate.hold(part, entries, rows, failures)?;
-        if self.gate.len() > self.gate.limits.rows {
+        self.window_buffer.hold(part, entries, rows, failures)?;
+        if self.window_buffer.len() > self.window_buffer.limits.rows {
             return Err(EngineError::TooManyHeld {
                 source_name: self.input.name.clone(),
-                limit: self.gate.limits.rows,
+                limit: self.window_buffer.limits.rows,
             });
         }
         Ok(())
@@ -582,38 +590,38 @@ impl Source {
     }
 
     /// Whether it has something for the outputs, or has skipped records.
-    pub(super) fn is_due(&self, cut: &Cut) -> bool {
+    pub(super) fn is_due(&self, cut: &BatchCut) -> bool {
         !self.news.rejected.is_empty()
             || !self.news.malformed.is_empty()
             || self.has_gaps()
-            || self.gate.is_due(cut)
+            || self.window_buffer.is_due(cut)
     }
 
     /// `repeats` is where the windows were closed before, if a row can be in several batches.
     pub(super) fn release(
         &mut self,
-        cut: &Cut,
+        cut: &BatchCut,
         repeats: Option<i64>,
     ) -> Result<SourceBatch, EngineError> {
-        let before = self.gate.len() as u64;
-        let mut released = self.gate.release(cut)?;
-        let held = self.gate.len() as u64;
+        let before = self.window_buffer.len() as u64;
+        let mut released = self.window_buffer.release(cut)?;
+        let held = self.window_buffer.len() as u64;
         let news = std::mem::replace(
             &mut self.news,
-            News {
+            SourceActivity {
                 held_before: held,
-                ..News::default()
+                ..SourceActivity::default()
             },
         );
 
-        let count = |wanted: Rejection| {
+        let count = |wanted: TimeRejection| {
             news.rejected
                 .iter()
                 .filter(|(why, _)| *why == wanted)
                 .map(|(_, rows)| rows.len() as u64)
                 .sum::<u64>()
         };
-        let rule = |why: Rejection| RuleCount {
+        let rule = |why: TimeRejection| RuleCount {
             rule: why.rule().to_owned(),
             title: why.title().to_owned(),
             on_fail: OnFail::Quarantine,
@@ -630,7 +638,7 @@ impl Source {
                     .iter()
                     .map(|decoded| decoded.records)
                     .sum::<u64>(),
-            quarantined: count(Rejection::Late) + count(Rejection::Future),
+            quarantined: count(TimeRejection::Late) + count(TimeRejection::Future),
             filtered: self
                 .filters_late
                 .then(|| ClauseCount {
@@ -641,7 +649,7 @@ impl Source {
                 .collect(),
             consumed: 0,
             held,
-            rules: [Rejection::Late, Rejection::Future]
+            rules: [TimeRejection::Late, TimeRejection::Future]
                 .map(rule)
                 .into_iter()
                 .filter(|rule| rule.rows > 0)
@@ -649,8 +657,8 @@ impl Source {
             busy_ms: 0,
         };
 
-        let late = count(Rejection::Late) + news.filtered;
-        released.extend(news.malformed.into_iter().map(Released::Rows));
+        let late = count(TimeRejection::Late) + news.filtered;
+        released.extend(news.malformed.into_iter().map(ReleasedRows::Rows));
         Ok(SourceBatch {
             node: self.node,
             source: Some(release::open(&self.input, released, news.inputs)).into(),
@@ -658,7 +666,7 @@ impl Source {
                 .time
                 .as_ref()
                 .zip(repeats)
-                .map(|(time, closed)| Repeated::Before {
+                .map(|(time, closed)| RepeatedRows::Before {
                     column: time.column.clone(),
                     before: closed.saturating_add(time.to),
                 }),
@@ -673,7 +681,7 @@ impl Source {
 
     pub(super) fn state(&self) -> SourceState {
         SourceState {
-            held: self.gate.held(),
+            held: self.window_buffer.held(),
             ..self.state.clone()
         }
     }
@@ -688,5 +696,5 @@ fn changed(file: &DataFile) -> Option<i64> {
             .as_micros(),
     )
     .ok()?;
-    (!(0..=1_000_000).contains(&changed.saturating_sub(Now::new().0))).then_some(changed)
+    (!(0..=1_000_000).contains(&changed.saturating_sub(WallTime::new().0))).then_some(changed)
 }

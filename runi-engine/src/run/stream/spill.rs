@@ -9,9 +9,11 @@ use arrow::array::{
 use arrow::buffer::Buffer;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
-use runi_io::rows::{CellFailures, Chunk, Origins, RawCell, RawRecords, Rows, Unpack};
+use runi_io::rows::{
+    CellFailures, RawCell, RawRecords, RowBatch, RowOrigins, SourceChunk, UnpackRecord,
+};
 use runi_io::sealed::SealedFile;
-use runi_io::source::Decoded;
+use runi_io::source::DecodedBatch;
 use runi_io::temp::TempDirectory;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -24,7 +26,7 @@ const FILES: u64 = 16;
 const LEAST_BYTES: u64 = 4 << 20;
 
 /// The temporary files of one source.
-pub(super) struct Spill {
+pub(super) struct StreamSpill {
     root: PathBuf,
     /// In bytes.
     limit: u64,
@@ -32,32 +34,32 @@ pub(super) struct Spill {
     files: Vec<Weak<SealedFile>>,
 }
 
-/// A batch on the disk. Its columns are those of the rows, one for each column with failures, one with the [`Place`]s, and one with
+/// A batch on the disk. Its columns are those of the rows, one for each column with failures, one with the [`RecordPosition`]s, and one with
 /// the records.
 #[derive(Clone)]
-pub(super) struct Spilled {
+pub(super) struct SpilledBatch {
     file: Arc<SealedFile>,
     block: usize,
     schema: SchemaRef,
     /// The columns that have failures.
     failed: Vec<usize>,
-    /// See [`Chunk`].
+    /// See [`SourceChunk`].
     source: Arc<str>,
     name: Arc<str>,
-    style: Style,
+    style: RecordStyle,
 }
 
 #[derive(Clone)]
-struct Style {
-    unpack: Unpack,
+struct RecordStyle {
+    unpack: UnpackRecord,
     names_are_data: bool,
     quotes_texts: bool,
 }
 
 /// The number, the line and the offset of a record, as [`RawRecords`] returns them.
-type Place = (u64, Option<u64>, Option<(i32, u64)>);
+type RecordPosition = (u64, Option<u64>, Option<(i32, u64)>);
 
-impl Spill {
+impl StreamSpill {
     pub(super) fn new(root: &Path, limit: u64) -> Self {
         Self {
             root: root.to_owned(),
@@ -76,13 +78,13 @@ impl Spill {
 
     pub(super) fn write(
         &mut self,
-        rows: &Rows,
+        rows: &RowBatch,
         failures: &[CellFailures],
-    ) -> Result<Spilled, EngineError> {
+    ) -> Result<SpilledBatch, EngineError> {
         let origins = origins(rows)?;
         let (chunk, raw) = (&origins.chunk, &origins.chunk.raw);
         let block = encode(&rows.batch, failures, origins)
-            .map_err(EngineError::engine("cannot write held rows"))?;
+            .map_err(EngineError::context("cannot write held rows"))?;
 
         self.files.retain(|file| file.strong_count() > 0);
         let used = self.bytes();
@@ -104,7 +106,7 @@ impl Spill {
             None => self.create()?,
         };
 
-        Ok(Spilled {
+        Ok(SpilledBatch {
             block: file.append(block).map_err(EngineError::io(
                 "write",
                 self.root.join(runi_state::DIRECTORY).join("tmp"),
@@ -114,7 +116,7 @@ impl Spill {
             failed: failures.iter().map(|failed| failed.column).collect(),
             source: Arc::clone(&chunk.source),
             name: Arc::clone(&chunk.file),
-            style: Style {
+            style: RecordStyle {
                 unpack: raw.unpack(),
                 names_are_data: raw.names_are_data(),
                 quotes_texts: raw.quotes_texts(),
@@ -137,7 +139,7 @@ impl Spill {
 fn encode(
     batch: &RecordBatch,
     failures: &[CellFailures],
-    origins: &Origins,
+    origins: &RowOrigins,
 ) -> Result<Vec<u8>, ArrowError> {
     let (raw, mut places, mut records) = (
         &origins.chunk.raw,
@@ -145,7 +147,7 @@ fn encode(
         LargeBinaryBuilder::new(),
     );
     for at in (0..batch.num_rows()).map(|row| origins.record(row)) {
-        let place: Place = (raw.number(at), raw.line(at), raw.offset(at));
+        let place: RecordPosition = (raw.number(at), raw.line(at), raw.offset(at));
         serde_json::to_writer(&mut places, &place).map_err(std::io::Error::from)?;
         places.append_value([]);
         records.append_value(raw.pack(at));
@@ -173,16 +175,16 @@ fn encode(
     )?)
 }
 
-impl Spilled {
+impl SpilledBatch {
     /// Reads the rows with these indices.
-    pub(super) fn take(&self, indices: Vec<u32>) -> Result<Decoded, EngineError> {
+    pub(super) fn take(&self, indices: Vec<u32>) -> Result<DecodedBatch, EngineError> {
         let (rows, failures) = self
             .read()
-            .map_err(EngineError::engine("cannot read held rows"))?;
+            .map_err(EngineError::context("cannot read held rows"))?;
         take(&rows, &failures, indices)
     }
 
-    fn read(&self) -> Result<(Rows, Vec<CellFailures>), ArrowError> {
+    fn read(&self) -> Result<(RowBatch, Vec<CellFailures>), ArrowError> {
         let block = self.file.read(self.block)?.unwrap_or_default();
         let all = spool::decode(&zstd::decode_all(block.as_slice())?)?;
         let mut columns = all.columns().iter();
@@ -207,16 +209,16 @@ impl Spilled {
             .next()
             .zip(columns.next())
             .ok_or_else(|| ArrowError::IpcError("the records are missing".to_owned()))?;
-        let raw = Box::new(Records {
+        let raw = Box::new(SpilledRecords {
             places: places.as_binary().clone(),
             packed: records.as_binary().clone(),
             style: self.style.clone(),
         });
 
         Ok((
-            Rows::from_chunk(
+            RowBatch::from_chunk(
                 batch,
-                Chunk {
+                SourceChunk {
                     source: Arc::clone(&self.source),
                     file: Arc::clone(&self.name),
                     raw,
@@ -227,26 +229,26 @@ impl Spilled {
     }
 }
 
-struct Records {
+struct SpilledRecords {
     places: LargeBinaryArray,
     packed: LargeBinaryArray,
-    style: Style,
+    style: RecordStyle,
 }
 
-impl fmt::Debug for Records {
+impl fmt::Debug for SpilledRecords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Records").finish_non_exhaustive()
     }
 }
 
-impl Records {
-    fn place(&self, row: usize) -> Place {
+impl SpilledRecords {
+    fn place(&self, row: usize) -> RecordPosition {
         // This process has written the text, and the encryption shows that it is unchanged.
         serde_json::from_slice(self.places.value(row)).unwrap_or_default()
     }
 }
 
-impl RawRecords for Records {
+impl RawRecords for SpilledRecords {
     fn cells(&self, row: usize) -> Vec<RawCell> {
         (self.style.unpack)(self.packed.value(row))
     }

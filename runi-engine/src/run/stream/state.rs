@@ -1,22 +1,22 @@
 //! What the outputs of a stream store with each batch. It names records, but contains no rows.
 
-use super::clock::Clock;
-use super::updates::Provisional;
+use super::clock::PartitionClock;
+use super::updates::ProvisionalWindows;
 use crate::error::EngineError;
 use runi_io::connector::Connectors;
 use runi_io::digests::digest;
 use runi_io::source::SourceSpec;
-use runi_model::ir::{Node, NodeKind, Pipeline, SourceNode, Stream, StreamSource};
+use runi_model::ir::{NodeKind, Pipeline, PipelineNode, SourceNode, StreamSource, StreamSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct State {
+pub(crate) struct StreamState {
     pub(crate) batches: u64,
     pub(super) read: u64,
     pub(super) late: u64,
-    /// See [`Stream::shape`].
+    /// See [`StreamSpec::shape`].
     pub(super) shape: String,
     /// All windows that end at this time or before are final. In microseconds.
     pub(super) closed: Option<i64>,
@@ -26,7 +26,7 @@ pub(crate) struct State {
     pub(super) tables: BTreeMap<String, String>,
     /// Only with `late=update`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) provisional: Option<Provisional>,
+    pub(super) provisional: Option<ProvisionalWindows>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub(super) struct SourceState {
     pub(super) name: String,
     pub(super) path: String,
     /// By partition. A directory has only the partition 0.
-    pub(super) clocks: BTreeMap<i32, Clock>,
+    pub(super) clocks: BTreeMap<i32, PartitionClock>,
     /// The offset at which the stream began to read each partition.
     pub(super) first: BTreeMap<i32, u64>,
     /// The first offset of each partition that was not read.
@@ -42,10 +42,10 @@ pub(super) struct SourceState {
     /// The files that were read.
     pub(super) files: BTreeMap<String, SeenFile>,
     /// The records that wait, by their partition or file.
-    pub(super) held: BTreeMap<String, Ranges>,
+    pub(super) held: BTreeMap<String, OffsetRanges>,
     /// Only for a table, which has none of the above.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) followed: Option<super::follower::Followed>,
+    pub(super) followed: Option<super::change_stream::ChangeStreamCheckpoint>,
 }
 
 impl SourceState {
@@ -84,9 +84,9 @@ pub(super) struct SeenFile {
 
 /// Offsets or numbers of records, as ascending ranges without their ends.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Ranges(pub(super) Vec<(u64, u64)>);
+pub(super) struct OffsetRanges(pub(super) Vec<(u64, u64)>);
 
-impl Ranges {
+impl OffsetRanges {
     /// Adds an offset that is greater than all others.
     pub(super) fn push(&mut self, offset: u64) {
         match self.0.last_mut() {
@@ -115,7 +115,7 @@ pub(super) fn tables(
     connectors: &Connectors,
     root: &Path,
 ) -> BTreeMap<String, String> {
-    let version = |node: &Node| {
+    let version = |node: &PipelineNode| {
         let NodeKind::Source(SourceNode {
             location,
             contract: Some(binding),
@@ -151,13 +151,13 @@ pub(super) fn tables(
     pipeline.nodes.iter().filter_map(version).collect()
 }
 
-impl State {
+impl StreamState {
     /// The state for the scenario as it is now, with one entry for each of its sources, and whether something of it is lost. `is_later` is whether
     /// the outputs have a position.
     pub(super) fn fitted(
         mut self,
         pipeline: &Pipeline,
-        stream: &Stream,
+        stream: &StreamSpec,
         is_later: bool,
         accepts_gaps: bool,
     ) -> Result<(Self, bool), EngineError> {

@@ -1,14 +1,14 @@
 //! `late=update`: windows that are written before they are final.
 //!
-//! A window is final when the watermark has passed it by the lateness. Its rows then leave the gate for an ordinary batch, which quarantines and
+//! A window is final when the watermark has passed it by the lateness. Its rows then leave the window buffer for an ordinary batch, which quarantines and
 //! counts them. Until then, *provisional* batches write it when the watermark passes it, and after each late row. They only borrow the rows.
 
 use super::clock::micros;
-use super::gate::Cut;
-use super::replace::Replaced;
-use super::source::Source;
-use super::state::State;
-use runi_model::ir::{Stream, WindowKind, WindowUpdates};
+use super::replace::ReplacedWindows;
+use super::source::StreamSourceState;
+use super::state::StreamState;
+use super::window_buffer::BatchCut;
+use runi_model::ir::{StreamSpec, WindowKind, WindowUpdates};
 use serde::{Deserialize, Serialize};
 
 /// Each row is compared with each span of a batch. So instead of more spans, a batch gets all windows between them.
@@ -16,9 +16,9 @@ const MAX_SPANS: usize = 16;
 
 /// Numbers of windows, as ascending pairs of the first and the last one.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Windows(Vec<(i64, i64)>);
+pub(super) struct WindowRanges(Vec<(i64, i64)>);
 
-impl FromIterator<(i64, i64)> for Windows {
+impl FromIterator<(i64, i64)> for WindowRanges {
     fn from_iter<I: IntoIterator<Item = (i64, i64)>>(spans: I) -> Self {
         let mut spans: Vec<_> = spans
             .into_iter()
@@ -37,7 +37,7 @@ impl FromIterator<(i64, i64)> for Windows {
     }
 }
 
-impl Windows {
+impl WindowRanges {
     pub(super) fn numbers(&self) -> impl Iterator<Item = i64> {
         self.0.iter().flat_map(|(first, last)| *first..=*last)
     }
@@ -74,12 +74,12 @@ impl Windows {
 
 /// Numbers the windows. The window 0 starts in 1970. All times are in microseconds.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Grid {
+pub(super) struct WindowGrid {
     length: i64,
     every: i64,
 }
 
-impl Grid {
+impl WindowGrid {
     pub(super) fn start(self, window: i64) -> i64 {
         window.saturating_mul(self.every)
     }
@@ -93,8 +93,8 @@ impl Grid {
         time.saturating_sub(self.length).div_euclid(self.every)
     }
 
-    /// The windows that need the rows which the gate of a source has got since the last call.
-    fn of_new_rows(self, source: &mut Source) -> Windows {
+    /// The windows that need the rows which the window buffer of a source has got since the last call.
+    fn of_new_rows(self, source: &mut StreamSourceState) -> WindowRanges {
         let (from, to) = source.reach();
         let of = |time: i64| {
             (
@@ -102,43 +102,43 @@ impl Grid {
                 time.saturating_sub(from).div_euclid(self.every),
             )
         };
-        source.gate.new_times().map(of).collect()
+        source.window_buffer.new_times().map(of).collect()
     }
 }
 
-/// What the position knows about the windows that are not final.
+/// What the checkpoint knows about the windows that are not final.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Provisional {
+pub(super) struct ProvisionalWindows {
     pub(super) watermark: Option<i64>,
-    /// Those that have rows in the gate, or may have some in a sink.
-    open: Windows,
+    /// Those that have rows in the window buffer, or may have some in a sink.
+    open: WindowRanges,
     /// Those that have got rows since they were last written.
-    stale: Windows,
+    stale: WindowRanges,
     /// The windows that the last batch has written, also the final ones.
-    written: Windows,
+    written: WindowRanges,
 }
 
-impl Provisional {
+impl ProvisionalWindows {
     pub(super) fn has_windows(&self) -> bool {
         self.open.last().is_some()
     }
 }
 
-pub(super) struct Updates<'p> {
+pub(super) struct WindowUpdater<'p> {
     settings: &'p WindowUpdates,
-    grid: Grid,
+    grid: WindowGrid,
     /// The index of the source that has the window.
     windowed: Option<usize>,
-    state: Provisional,
+    state: ProvisionalWindows,
 }
 
-impl<'p> Updates<'p> {
+impl<'p> WindowUpdater<'p> {
     /// `None` without `late=update`. `attempts` are the states after a batch that only some outputs have. `sources` hold their rows again.
     pub(super) fn new(
-        stream: &'p Stream,
-        stored: Option<Provisional>,
-        attempts: &[State],
-        sources: &mut [Source],
+        stream: &'p StreamSpec,
+        stored: Option<ProvisionalWindows>,
+        attempts: &[StreamState],
+        sources: &mut [StreamSourceState],
     ) -> Option<Self> {
         let window = stream.window.as_ref()?;
         let (Some(settings), WindowKind::Fixed { length, every }) = (&window.updates, &window.kind)
@@ -146,7 +146,7 @@ impl<'p> Updates<'p> {
             return None;
         };
 
-        let grid = Grid {
+        let grid = WindowGrid {
             length: micros(*length),
             every: micros(*every).max(1),
         };
@@ -157,7 +157,7 @@ impl<'p> Updates<'p> {
 
         let is_stored = stored.is_some();
         let mut state = stored.unwrap_or_default();
-        // The position knows the windows of the rows that the sources hold again.
+        // The checkpoint knows the windows of the rows that the sources hold again.
         for (at, source) in sources.iter_mut().enumerate().filter(|_| is_stored) {
             let held = grid.of_new_rows(source);
             if Some(at) == windowed && source.has_gaps() {
@@ -186,8 +186,8 @@ impl<'p> Updates<'p> {
         })
     }
 
-    /// Finds the windows of the rows that the gates have got since the last call.
-    pub(super) fn note(&mut self, sources: &mut [Source]) {
+    /// Finds the windows of the rows that the window buffers have got since the last call.
+    pub(super) fn note(&mut self, sources: &mut [StreamSourceState]) {
         for (at, source) in sources.iter_mut().enumerate() {
             let windows = self.grid.of_new_rows(source);
             self.state.stale.add(&windows);
@@ -210,7 +210,7 @@ impl<'p> Updates<'p> {
     }
 
     /// The windows for a provisional batch, if one is due.
-    pub(super) fn stale(&self, watermark: i64) -> Option<Windows> {
+    pub(super) fn stale(&self, watermark: i64) -> Option<WindowRanges> {
         let stale = self
             .state
             .stale
@@ -218,26 +218,34 @@ impl<'p> Updates<'p> {
             .and(&self.state.open);
         let all = (stale.0.first()?.0, stale.last()?);
         Some(if stale.0.len() > MAX_SPANS {
-            Windows(vec![all])
+            WindowRanges(vec![all])
         } else {
             stale
         })
     }
 
     /// The rows that these windows need, for each source.
-    pub(super) fn cuts(&self, windows: &Windows, sources: &[Source]) -> Vec<Cut> {
+    pub(super) fn cuts(
+        &self,
+        windows: &WindowRanges,
+        sources: &[StreamSourceState],
+    ) -> Vec<BatchCut> {
         let cut = |(from, to): (i64, i64)| {
             let times = |(first, last): &(i64, i64)| {
                 self.grid.start(*first).saturating_add(from)
                     ..self.grid.end(*last).saturating_add(to)
             };
-            Cut::Within(windows.0.iter().map(times).collect())
+            BatchCut::Within(windows.0.iter().map(times).collect())
         };
-        sources.iter().map(Source::reach).map(cut).collect()
+        sources
+            .iter()
+            .map(StreamSourceState::reach)
+            .map(cut)
+            .collect()
     }
 
     /// For each span, the time just before its first window ends, and the end of its last one.
-    pub(super) fn ends(&self, windows: &Windows) -> Vec<(Option<i64>, i64)> {
+    pub(super) fn ends(&self, windows: &WindowRanges) -> Vec<(Option<i64>, i64)> {
         windows
             .0
             .iter()
@@ -250,14 +258,14 @@ impl<'p> Updates<'p> {
             .collect()
     }
 
-    /// Notes that a batch writes the windows from [`Self::stale`].
-    pub(super) fn write_provisional(&mut self, windows: &Windows) -> Option<Replaced> {
+    /// Records that a batch writes the windows from [`Self::stale`].
+    pub(super) fn write_provisional(&mut self, windows: &WindowRanges) -> Option<ReplacedWindows> {
         self.state.stale = self.state.stale.after(windows.last()?);
         self.write(self.state.open.and(windows))
     }
 
-    /// Notes that a batch writes the windows that are final, and forgets them.
-    pub(super) fn write_final(&mut self, closed: Option<i64>) -> Option<Replaced> {
+    /// Records that a batch writes the windows that are final, and forgets them.
+    pub(super) fn write_final(&mut self, closed: Option<i64>) -> Option<ReplacedWindows> {
         let last = closed.map_or(i64::MIN, |closed| self.grid.ended_by(closed));
         let windows = self.state.open.until(last);
         (self.state.open, self.state.stale) =
@@ -265,17 +273,17 @@ impl<'p> Updates<'p> {
         self.write(windows)
     }
 
-    fn write(&mut self, windows: Windows) -> Option<Replaced> {
+    fn write(&mut self, windows: WindowRanges) -> Option<ReplacedWindows> {
         self.state.written = windows.clone();
-        windows.last().map(|_| Replaced {
+        windows.last().map(|_| ReplacedWindows {
             windows,
             grid: self.grid,
             by_end: self.settings.by_end.clone(),
         })
     }
 
-    pub(super) fn state(&self, watermark: Option<i64>) -> Provisional {
-        Provisional {
+    pub(super) fn state(&self, watermark: Option<i64>) -> ProvisionalWindows {
+        ProvisionalWindows {
             watermark,
             ..self.state.clone()
         }

@@ -3,7 +3,7 @@
 use runi_model::ir::MinGroup;
 use runi_model::schema::Schema;
 use runi_model::sql::{
-    Bindings, ColumnRef, Dependence, Influence, MinGroupError, SqlEngine, SqlError, TypedExpr,
+    ColumnRef, Dependence, Influence, MinGroupError, SqlBindings, SqlEngine, SqlError, TypedExpr,
     TypedQuery,
 };
 use runi_model::types::DataType;
@@ -41,7 +41,7 @@ impl SqlEngine for Holey {
         &self,
         sql: &str,
         input: &Schema,
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Result<TypedExpr, Vec<SqlError>> {
         let mut typed = DataFusionEngine::shared().expr(sql, input, bindings)?;
         typed.reads.iter_mut().for_each(|(_, how)| self.weaken(how));
@@ -55,7 +55,7 @@ impl SqlEngine for Holey {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
+        bindings: &SqlBindings,
     ) -> Result<TypedQuery, Vec<SqlError>> {
         let mut typed = DataFusionEngine::shared().query(sql, views, bindings)?;
         typed
@@ -73,7 +73,7 @@ impl SqlEngine for Holey {
         &self,
         sql: &str,
         views: &[(String, Schema)],
-        bindings: &Bindings,
+        bindings: &SqlBindings,
         floor: &MinGroup,
     ) -> Result<Vec<ColumnRef>, MinGroupError> {
         DataFusionEngine::shared().check_min_group(sql, views, bindings, floor)

@@ -3,7 +3,7 @@
 use super::support::Fixture;
 use crate::sink::tables::ids;
 use runi_connectors::file_connectors;
-use runi_engine::run::{Rerun, RunOptions, run};
+use runi_engine::run::{RerunMode, RunOptions, run};
 use runi_model::record::{NotWritten, RunRecord, RunStatus};
 
 fn fixture() -> Fixture {
@@ -20,9 +20,9 @@ fn fixture() -> Fixture {
 fn run_with(fixture: &Fixture, again: bool) -> RunRecord {
     let pipeline = &fixture.pipelines()[0];
     let rerun = if again {
-        Rerun::Sinks([(pipeline.slug.clone(), "all".to_owned())].into())
+        RerunMode::Sinks([(pipeline.slug.clone(), "all".to_owned())].into())
     } else {
-        Rerun::No
+        RerunMode::No
     };
     let outcome = run(
         pipeline,

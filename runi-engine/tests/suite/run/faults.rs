@@ -7,10 +7,10 @@ use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, RunOutcome, run};
 use runi_io::run_log::RunLog;
 use runi_io::sink::{
-    Batch, DynSink, Ending, PreparedCommit, Published, Sink, SinkSpec, Staged, StagedOutput,
-    TransactionalSink,
+    BatchIdentity, BoxedStagedOutput, CommitOutcome, CommittedOutput, DynSink, PreparedCommit,
+    SinkSpec, SinkWriter, StagedOutput, TransactionalSink,
 };
-use runi_io::{Blame, StorageError};
+use runi_io::{ErrorCategory, StorageError};
 use runi_model::record::RunRecord;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,46 +38,46 @@ struct FaultyConnector(Faulty, Arc<DynSink>);
 impl TransactionalSink for FaultyConnector {
     type Prepared = PreparedCommit;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
         self.0.call()?;
         Ok(Box::new(FaultySink(self.0.clone(), self.1.begin(spec)?)))
     }
 
-    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
         let commit = |plan| {
             self.0.call()?;
-            let ending = self.1.commit(vec![plan]).remove(0)?;
+            let commit_outcome = self.1.commit(vec![plan]).remove(0)?;
             self.0.call()?;
-            Ok(ending)
+            Ok(commit_outcome)
         };
         prepared.into_iter().map(commit).collect()
     }
 }
 
 #[derive(Debug)]
-struct FaultySink(Faulty, Box<dyn Sink>);
+struct FaultySink(Faulty, Box<dyn SinkWriter>);
 
-impl Sink for FaultySink {
+impl SinkWriter for FaultySink {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         self.0.call()?;
         self.1.write(batch)
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged, StorageError> {
+    fn finish(self: Box<Self>) -> Result<BoxedStagedOutput, StorageError> {
         self.0.call()?;
         Ok(Box::new(FaultyOutput(self.0, self.1.finish()?)))
     }
 }
 
 #[derive(Debug)]
-struct FaultyOutput(Faulty, Staged);
+struct FaultyOutput(Faulty, BoxedStagedOutput);
 
 impl StagedOutput for FaultyOutput {
-    fn published(&self) -> Published {
+    fn published(&self) -> CommittedOutput {
         self.1.published()
     }
 
-    fn prepare(&mut self, batch: &Batch) -> Result<PreparedCommit, StorageError> {
+    fn prepare(&mut self, batch: &BatchIdentity) -> Result<PreparedCommit, StorageError> {
         let plan = self.1.prepare(batch)?;
         self.0.call()?;
         Ok(plan)
@@ -199,11 +199,11 @@ struct WithoutLog(PathBuf, Arc<DynSink>);
 impl TransactionalSink for WithoutLog {
     type Prepared = PreparedCommit;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
         self.1.begin(spec)
     }
 
-    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
         if self.0.is_file() {
             std::fs::rename(&self.0, self.0.with_extension("aside")).unwrap();
             std::fs::create_dir(&self.0).unwrap();
@@ -226,7 +226,10 @@ fn a_run_that_cannot_be_logged_says_that_its_outputs_are_published() {
     let outcome = run(&fixture.pipelines()[0], &options);
     assert!(outcome.error.is_none());
     let error = outcome.log_error.unwrap();
-    assert_eq!((error.code(), error.blame()), ("E0817", Blame::Environment));
+    assert_eq!(
+        (error.code(), error.category()),
+        ("E0817", ErrorCategory::Environment)
+    );
     assert!(
         error.to_string().starts_with(
             "the outputs of the run are published, but the run log cannot be written: "

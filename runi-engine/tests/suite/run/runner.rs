@@ -3,8 +3,8 @@
 use super::support::Fixture;
 use runi_connectors::file_connectors;
 use runi_engine::run::RunOptions;
-use runi_engine::runner::{Event, Summary, run_all};
-use runi_io::Blame;
+use runi_engine::runner::{RunnerEvent, RunnerSummary, run_all};
+use runi_io::ErrorCategory;
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRunReason, RunStatus};
 use std::path::Path;
@@ -45,28 +45,28 @@ fn events(
     pipelines: &[Pipeline],
     keep_going: bool,
     on_event: &dyn Fn(&str, &RunOptions),
-) -> (Vec<String>, Summary) {
+) -> (Vec<String>, RunnerSummary) {
     let options = RunOptions::new(root, file_connectors());
     let mut told = Vec::new();
     let mut current = None;
     let summary = run_all(pipelines, &options, keep_going, &mut |event| {
         let line = match event {
-            Event::Started { pipeline, progress } => {
+            RunnerEvent::Started { pipeline, progress } => {
                 current = Some(progress.clone());
                 format!("started {}", pipeline.slug)
             }
-            Event::Finished(outcome) => {
+            RunnerEvent::Finished(outcome) => {
                 let read = current.take().unwrap().records();
                 format!(
                     "{} {} after {read} rows",
                     outcome.record.slug, outcome.record.status
                 )
             }
-            Event::Waiting { pipeline, wait } => {
+            RunnerEvent::Waiting { pipeline, wait } => {
                 format!("{} waits for {} ms", pipeline.slug, wait.as_millis())
             }
-            Event::MarkerFailed { slug, error } => format!("{slug}: {error}"),
-            Event::NotRun(not_run) => format!("{}: {:?}", not_run.slug, not_run.reason),
+            RunnerEvent::MarkerFailed { slug, error } => format!("{slug}: {error}"),
+            RunnerEvent::NotRun(not_run) => format!("{}: {:?}", not_run.slug, not_run.reason),
         };
         on_event(&line, &options);
         told.push(line);
@@ -94,7 +94,11 @@ fn pipelines_run_in_the_order_of_their_dependencies() {
     ];
     assert_eq!(told, expected);
     assert_eq!(
-        (summary.runs.len(), summary.not_run.len(), summary.blame()),
+        (
+            summary.runs.len(),
+            summary.not_run.len(),
+            summary.category()
+        ),
         (4, 0, None)
     );
 }
@@ -114,7 +118,7 @@ fn all_pipelines_are_reported_after_a_failure() {
         let (told, summary) = events(fixture.root(), &fixture.pipelines(), keep_going, &ignore);
         assert_eq!(told, [&failed[..], &downstream, other].concat());
         assert_eq!(summary.runs.len() + summary.not_run.len(), 4);
-        assert_eq!(summary.blame(), Some(Blame::Data));
+        assert_eq!(summary.category(), Some(ErrorCategory::Data));
         assert_eq!(fixture.root().join("out/other.csv").exists(), keep_going);
     }
 }
@@ -149,7 +153,7 @@ fn an_interruption_stops_the_run_and_all_later_ones() {
             reasons,
             ["clean", "report", "other"].map(|slug| (slug, &NotRunReason::Interrupted))
         );
-        assert_eq!(summary.blame(), Some(Blame::Interrupted));
+        assert_eq!(summary.category(), Some(ErrorCategory::Interrupted));
     }
 }
 
@@ -179,7 +183,7 @@ fn pipelines_in_a_cycle_are_rejected() {
 #[test]
 fn a_run_starts_again_after_an_error_that_may_go_away() {
     let fixture = chain(BAD);
-    let retry = Some(runi_model::ir::Retry {
+    let retry = Some(runi_model::ir::ScenarioRetry {
         times: 3,
         backoff: runi_model::scalar::Duration { ms: 1 },
     });

@@ -1,7 +1,7 @@
 //! Tests which problems prevent selected scenarios from running.
 
 use super::support::Fixture;
-use runi_lang::workspace::{Runnable, Workspace};
+use runi_lang::workspace::{RunnableScenarios, Workspace};
 use runi_sql::DataFusionEngine;
 
 const ROW: &str = "Contract: Row\n  @version(1.0.0)\n  @owner(x)\n  id int64 @required\n";
@@ -12,7 +12,7 @@ fn copy(name: &str, path: &str) -> String {
     )
 }
 
-fn runnable(fixture: &Fixture, selectors: &[&str]) -> Runnable {
+fn runnable(fixture: &Fixture, selectors: &[&str]) -> RunnableScenarios {
     let mut workspace = Workspace::open(fixture.root(), None).unwrap();
     let report = workspace
         .check(|| DataFusionEngine::shared().clone())
@@ -26,7 +26,7 @@ fn runnable(fixture: &Fixture, selectors: &[&str]) -> Runnable {
         .unwrap()
 }
 
-fn codes(runnable: &Runnable) -> Vec<&str> {
+fn codes(runnable: &RunnableScenarios) -> Vec<&str> {
     runnable
         .errors
         .iter()

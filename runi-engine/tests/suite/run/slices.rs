@@ -2,7 +2,7 @@
 
 use super::support::{Fixture, stage};
 use runi_connectors::file_connectors;
-use runi_engine::run::{Connection, RunOptions, StepSlice, run, serve_step};
+use runi_engine::run::{RunOptions, SliceConnection, StepSlice, run, serve_step};
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::record::{RunRecord, StageRecord};
 use serde_json::Value;
@@ -15,11 +15,11 @@ use std::sync::{Arc, mpsc};
 fn in_slices(
     fixture: &Fixture,
     pipeline: &Pipeline,
-    serve: impl Fn(Connection) + Send + Sync + 'static,
+    serve: impl Fn(SliceConnection) + Send + Sync + 'static,
 ) -> RunOptions {
     let serve = Arc::new(serve);
     let connect = move || {
-        let ((own, other), serve) = (Connection::pair()?, Arc::clone(&serve));
+        let ((own, other), serve) = (SliceConnection::pair()?, Arc::clone(&serve));
         std::thread::Builder::new()
             .stack_size(64 << 20)
             .spawn(move || serve(other))?;
@@ -42,7 +42,7 @@ fn in_slices(
     }
 }
 
-fn serve(connection: Connection) {
+fn serve(connection: SliceConnection) {
     serve_step(&connection, &std::env::temp_dir());
 }
 
@@ -210,7 +210,7 @@ fn nothing_is_published_if_a_slice_ends_at_any_time() {
             let sent = Arc::new(AtomicUsize::new(0));
             let counted = Arc::clone(&sent);
             let options = in_slices(&fixture, pipeline, move |to_run| {
-                let (to_step, step) = Connection::pair().unwrap();
+                let (to_step, step) = SliceConnection::pair().unwrap();
                 std::thread::scope(|scope| {
                     std::thread::Builder::new()
                         .stack_size(64 << 20)

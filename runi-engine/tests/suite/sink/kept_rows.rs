@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use runi_connectors::file_connectors;
 use runi_io::StorageError;
 use runi_io::connector::Connectors;
-use runi_io::sink::{Batch, Ending, Sink, SinkSpec};
+use runi_io::sink::{BatchIdentity, CommitOutcome, SinkSpec, SinkWriter};
 use runi_io::sink::{DynSink, PreparedCommit, TransactionalSink};
 use runi_io::source::SourceSpec;
 use runi_model::ir::WriteMode;
@@ -99,7 +99,7 @@ fn write(
         .chunks(changes.len().div_ceil(parts).max(1))
         .for_each(|part| sink.write(&batch(part, is_history)).unwrap());
     let staged = vec![("out".to_owned(), sink.finish().unwrap())];
-    runi_io::commit::publish(root, connectors, staged, &Batch::default(), None)
+    runi_io::commit::publish(root, connectors, staged, &BatchIdentity::default(), None)
         .map(|(_, journal)| journal.remove())
 }
 
@@ -228,11 +228,11 @@ struct Broken(Arc<DynSink>);
 impl TransactionalSink for Broken {
     type Prepared = PreparedCommit;
 
-    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter>, StorageError> {
         self.0.begin(spec)
     }
 
-    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<CommitOutcome, StorageError>> {
         prepared
             .iter()
             .map(|_| Err(StorageError::Interrupted))
@@ -318,12 +318,12 @@ fn an_interval_is_not_replaced_in_part() {
             inputs: inputs.to_owned(),
             scenario: String::new(),
         };
-        let batch = Batch {
-            series: "day".to_owned(),
+        let batch = BatchIdentity {
+            writer_id: "day".to_owned(),
             is_only: true,
-            is_anew: true,
+            is_forced: true,
             identity: Some(identity),
-            ..Batch::default()
+            ..BatchIdentity::default()
         };
         let staged = vec![("out".to_owned(), sink.finish()?)];
         runi_io::commit::publish(root.path(), &file_connectors(), staged, &batch, None)

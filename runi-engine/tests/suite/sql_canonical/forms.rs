@@ -2,16 +2,16 @@
 
 use super::support::{engine, schema};
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::{Binding, Bindings, Relation, SqlEngine};
+use runi_model::sql::{SqlBinding, SqlBindings, SqlEngine, SqlEquivalence};
 use runi_model::types::DataType;
 
-fn relation(old: &str, new: &str) -> Relation {
+fn relation(old: &str, new: &str) -> SqlEquivalence {
     let form = |sql: &str| {
-        let form = engine().canonical_expr(sql, &schema(), &Bindings::new());
+        let form = engine().canonical_expr(sql, &schema(), &SqlBindings::new());
         form.unwrap_or_else(|| {
             panic!(
                 "no normal form of `{sql}`: {:?}",
-                engine().expr(sql, &schema(), &Bindings::new())
+                engine().expr(sql, &schema(), &SqlBindings::new())
             )
         })
     };
@@ -114,14 +114,14 @@ const NOT_SAME: &[(&str, &str)] = &[
 #[test]
 fn rewrites_are_recognised() {
     for (a, b) in SAME {
-        assert_eq!(relation(a, b), Relation::Same, "`{a}` and `{b}`");
+        assert_eq!(relation(a, b), SqlEquivalence::Same, "`{a}` and `{b}`");
     }
 }
 
 #[test]
 fn different_conditions_have_different_forms() {
     for (a, b) in NOT_SAME {
-        let form = |sql: &str| engine().canonical_expr(sql, &schema(), &Bindings::new());
+        let form = |sql: &str| engine().canonical_expr(sql, &schema(), &SqlBindings::new());
         if let (Some(a_form), Some(b_form)) = (form(a), form(b)) {
             assert_ne!(a_form.form, b_form.form, "`{a}` and `{b}`");
         }
@@ -132,7 +132,7 @@ fn different_conditions_have_different_forms() {
 fn volatile_and_unsupported_expressions_have_no_form() {
     for sql in ["random() > 0.5", "nope > 1", "a >", "uuid()"] {
         assert_eq!(
-            engine().canonical_expr(sql, &schema(), &Bindings::new()),
+            engine().canonical_expr(sql, &schema(), &SqlBindings::new()),
             None,
             "{sql}"
         );
@@ -143,49 +143,61 @@ fn volatile_and_unsupported_expressions_have_no_form() {
 fn order_matters_if_a_part_can_fail() {
     assert_eq!(
         relation("b <> 0 and a / b > 1", "a / b > 1 and b <> 0"),
-        Relation::Reordered
+        SqlEquivalence::Reordered
     );
     assert_eq!(
         relation("f and g and a / b > 1", "g and f and a / b > 1"),
-        Relation::Same
+        SqlEquivalence::Same
     );
 }
 
 #[test]
 fn stricter_and_looser_conditions_are_recognised() {
     for (old, new, wanted) in [
-        ("a between 0 and 10", "a between 0 and 5", Relation::Tighter),
+        (
+            "a between 0 and 10",
+            "a between 0 and 5",
+            SqlEquivalence::Tighter,
+        ),
         (
             "a between 0 and 10",
             "a between -1 and 10",
-            Relation::Looser,
+            SqlEquivalence::Looser,
         ),
-        ("a between 0 and 10", "a between 1 and 20", Relation::Mixed),
-        ("a > 0", "a > 0.5", Relation::Tighter),
-        ("c > 1", "c > 3000000000", Relation::Tighter),
-        ("p >= 0.75", "p >= 0", Relation::Looser),
+        (
+            "a between 0 and 10",
+            "a between 1 and 20",
+            SqlEquivalence::Mixed,
+        ),
+        ("a > 0", "a > 0.5", SqlEquivalence::Tighter),
+        ("c > 1", "c > 3000000000", SqlEquivalence::Tighter),
+        ("p >= 0.75", "p >= 0", SqlEquivalence::Looser),
         (
             "a > 9007199254740993",
             "a > 9007199254740992.5",
-            Relation::Different,
+            SqlEquivalence::Different,
         ),
-        ("a > 1 and b > 1", "a > 2 and b > 0", Relation::Mixed),
-        ("a <= 10", "a < 10", Relation::Tighter),
-        ("a > 0", "a > 0 and f", Relation::Tighter),
-        ("a > 0 and f", "f", Relation::Looser),
-        ("s in ('a', 'b')", "s in ('a')", Relation::Tighter),
-        ("s in ('a', 'b')", "s in ('a', 'b', 'c')", Relation::Looser),
-        ("x < 1.5", "x < 1.25", Relation::Tighter),
-        ("x > -1", "x > -2", Relation::Looser),
+        ("a > 1 and b > 1", "a > 2 and b > 0", SqlEquivalence::Mixed),
+        ("a <= 10", "a < 10", SqlEquivalence::Tighter),
+        ("a > 0", "a > 0 and f", SqlEquivalence::Tighter),
+        ("a > 0 and f", "f", SqlEquivalence::Looser),
+        ("s in ('a', 'b')", "s in ('a')", SqlEquivalence::Tighter),
+        (
+            "s in ('a', 'b')",
+            "s in ('a', 'b', 'c')",
+            SqlEquivalence::Looser,
+        ),
+        ("x < 1.5", "x < 1.25", SqlEquivalence::Tighter),
+        ("x > -1", "x > -2", SqlEquivalence::Looser),
         (
             "d > date '2024-01-01'",
             "d > date '2024-02-01'",
-            Relation::Tighter,
+            SqlEquivalence::Tighter,
         ),
-        ("p >= 0.5", "p >= 0.75", Relation::Tighter),
-        ("5 < a", "6 < a", Relation::Tighter),
-        ("not (a > 5)", "not (a > 4)", Relation::Tighter),
-        ("f or a > 1", "f or a > 2", Relation::Different),
+        ("p >= 0.5", "p >= 0.75", SqlEquivalence::Tighter),
+        ("5 < a", "6 < a", SqlEquivalence::Tighter),
+        ("not (a > 5)", "not (a > 4)", SqlEquivalence::Tighter),
+        ("f or a > 1", "f or a > 2", SqlEquivalence::Different),
     ] {
         assert_eq!(relation(old, new), wanted, "`{old}` became `{new}`");
     }
@@ -193,8 +205,8 @@ fn stricter_and_looser_conditions_are_recognised() {
 
 #[test]
 fn parameters_are_compared_by_their_values() {
-    let column = |name: &str| vec![("p".to_owned(), Binding::Column(name.to_owned()))];
-    let form = |bindings: &Bindings| {
+    let column = |name: &str| vec![("p".to_owned(), SqlBinding::Column(name.to_owned()))];
+    let form = |bindings: &SqlBindings| {
         engine()
             .canonical_expr("$p > 1", &schema(), bindings)
             .unwrap()
@@ -234,7 +246,7 @@ fn views() -> Vec<(String, Schema)> {
 fn query_form(sql: &str) -> Option<String> {
     Some(
         engine()
-            .canonical_query(sql, &views(), &Bindings::new())?
+            .canonical_query(sql, &views(), &SqlBindings::new())?
             .form,
     )
 }
@@ -275,7 +287,7 @@ fn names_inside_a_query_do_not_change_the_form() {
         assert!(
             left.is_some(),
             "no form of {a}: {:?}",
-            engine().query(a, &views(), &Bindings::new())
+            engine().query(a, &views(), &SqlBindings::new())
         );
         assert_eq!(left, right, "`{a}` and `{b}`");
     }
@@ -302,7 +314,7 @@ fn the_form_of_the_rows_depends_on_the_order_of_columns_only_if_positions_are_us
         ),
     ] {
         let form =
-            |views: &[(String, Schema)]| engine().canonical_rows(sql, views, &Bindings::new());
+            |views: &[(String, Schema)]| engine().canonical_rows(sql, views, &SqlBindings::new());
         assert!(form(&views()).is_some(), "{sql}");
         assert_eq!(form(&views()) == form(&swapped), is_by_name, "{sql}");
     }

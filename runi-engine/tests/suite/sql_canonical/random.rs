@@ -3,7 +3,7 @@
 use super::support::{batch, engine, row, schema, truth};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
-use runi_model::sql::{Bindings, Relation, SqlEngine};
+use runi_model::sql::{SqlBindings, SqlEngine, SqlEquivalence};
 
 /// Random conditions and numbers as SQL, with the columns of `support::schema`.
 fn expression() -> impl Strategy<Value = String> {
@@ -131,7 +131,7 @@ fn equal_forms_are_equal_in_every_row() {
     });
     let result = runner.run(&cases, |(old, first, second, rows)| {
         let new = rewrite(&rewrite(&old, first), second);
-        let form = |sql: &str| engine().canonical_expr(sql, &schema(), &Bindings::new());
+        let form = |sql: &str| engine().canonical_expr(sql, &schema(), &SqlBindings::new());
         let (Some(old_form), Some(new_form)) = (form(&old), form(&new)) else {
             return Ok(());
         };
@@ -140,12 +140,12 @@ fn equal_forms_are_equal_in_every_row() {
             let batch = batch(row);
             let (before, after) = (truth(&old, &batch), truth(&new, &batch));
             match relation {
-                Relation::Same => {
+                SqlEquivalence::Same => {
                     prop_assert_eq!(before, after, "`{}` and `{}` in {:?}", old, new, row)
                 }
                 // A row that violates the old condition also violates a stricter one, and a row that satisfies the stricter one also
                 // satisfies the old one.
-                Relation::Tighter if before.is_some() && after.is_some() => {
+                SqlEquivalence::Tighter if before.is_some() && after.is_some() => {
                     prop_assert!(
                         after != Some(Some(true)) || before == Some(Some(true)),
                         "`{}` and `{}` in {:?}",
@@ -161,7 +161,7 @@ fn equal_forms_are_equal_in_every_row() {
                         row
                     );
                 }
-                Relation::Looser if before.is_some() && after.is_some() => {
+                SqlEquivalence::Looser if before.is_some() && after.is_some() => {
                     prop_assert!(
                         before != Some(Some(true)) || after == Some(Some(true)),
                         "`{}` and `{}` in {:?}",
@@ -171,7 +171,7 @@ fn equal_forms_are_equal_in_every_row() {
                     );
                 }
                 // The results may differ only in rows where an evaluation fails.
-                Relation::Reordered if before.is_some() && after.is_some() => {
+                SqlEquivalence::Reordered if before.is_some() && after.is_some() => {
                     prop_assert_eq!(before, after, "`{}` and `{}` in {:?}", old, new, row);
                 }
                 _ => {}
@@ -184,7 +184,7 @@ fn equal_forms_are_equal_in_every_row() {
     let mut counting = TestRunner::deterministic();
     counting
         .run(&(expression(), any::<u8>()), |(old, choice)| {
-            let form = |sql: &str| engine().canonical_expr(sql, &schema(), &Bindings::new());
+            let form = |sql: &str| engine().canonical_expr(sql, &schema(), &SqlBindings::new());
             let new = rewrite(&old, choice);
             if let (Some(old_form), Some(new_form)) = (form(&old), form(&new))
                 && old != new

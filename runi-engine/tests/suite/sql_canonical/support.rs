@@ -8,7 +8,7 @@ use arrow::datatypes::SchemaRef;
 use proptest::prelude::*;
 use runi_io::types::to_arrow_schema;
 use runi_model::schema::{Column, Schema};
-use runi_model::sql::Bindings;
+use runi_model::sql::SqlBindings;
 use runi_model::types::DataType;
 use runi_sql::{DataFusionEngine, RunClock};
 use std::sync::Arc;
@@ -115,7 +115,7 @@ pub(crate) fn batch(row: &Row) -> RecordBatch {
 /// The result of a condition for one row; `None` if the evaluation fails.
 pub(crate) fn truth(sql: &str, batch: &RecordBatch) -> Option<Option<bool>> {
     let compiled = engine()
-        .compile(sql, &batch.schema(), &Bindings::new(), RunClock::now())
+        .compile(sql, &batch.schema(), &SqlBindings::new(), RunClock::now())
         .unwrap();
     let values = compiled.evaluate_bool(batch).ok()?;
     Some(values.is_valid(0).then(|| values.value(0)))

@@ -236,7 +236,7 @@ impl JinjaGlobals {
             ("log" | "print" | "exceptions.warn", _) => Ok(Value::from("")),
             ("exceptions.raise_compiler_error", [reason, ..]) => Err(error(reason.to_string())),
             ("adapter.type", []) => Ok(Value::from(library.dialect.name())),
-            ("adapter.quote", [name]) if library.dialect == crate::dbt::Dialect::BigQuery => {
+            ("adapter.quote", [name]) if library.dialect == crate::dbt::DbtDialect::BigQuery => {
                 Ok(Value::from(format!("`{name}`")))
             }
             ("adapter.quote", [name]) => Ok(Value::from(quote_name(&name.to_string()))),

@@ -1,7 +1,7 @@
 //! The macros, documentation blocks and variables of a project and its packages.
 
 use super::context::FUNCTIONS;
-use crate::dbt::Dialect;
+use crate::dbt::DbtDialect;
 use crate::dbt::report::ProjectLocation;
 use regex::{Captures, Regex};
 use std::borrow::Cow;
@@ -29,7 +29,7 @@ pub(super) struct JinjaMacro {
 #[derive(Debug, Clone)]
 pub(in crate::dbt) struct MacroLibrary {
     pub(super) project: String,
-    pub(super) dialect: Dialect,
+    pub(super) dialect: DbtDialect,
     pub(in crate::dbt) target: String,
     pub(super) docs: BTreeMap<String, String>,
     pub(in crate::dbt) variables: BTreeMap<String, serde_json::Value>,
@@ -38,7 +38,7 @@ pub(in crate::dbt) struct MacroLibrary {
 }
 
 impl MacroLibrary {
-    pub(in crate::dbt) fn new(project: &str, dialect: Dialect, target: String) -> Self {
+    pub(in crate::dbt) fn new(project: &str, dialect: DbtDialect, target: String) -> Self {
         let (docs, variables, packages) = Default::default();
         let mut library = Self {
             project: project.to_owned(),

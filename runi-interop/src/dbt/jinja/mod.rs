@@ -106,7 +106,7 @@ impl JinjaRenderer {
         library.find(&library.project, name).is_some()
     }
 
-    /// Renders a template of the resource `this`, which begins at `place`.
+    /// Renders a template of the resource `this`, which begins at `span`.
     pub(super) fn render(
         &self,
         this: usize,

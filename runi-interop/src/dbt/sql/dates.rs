@@ -2,7 +2,7 @@
 
 use super::TranslationNote;
 use super::expressions::{ExpressionRewriter, operand, text_of};
-use crate::dbt::Dialect;
+use crate::dbt::DbtDialect;
 use runi_model::types::DataType;
 use sqlparser::ast::Expr;
 
@@ -47,7 +47,7 @@ impl ExpressionRewriter<'_, '_> {
         name: &str,
         args: &[Expr],
     ) -> Result<Option<String>, TranslationNote> {
-        let is_bigquery = self.dialect == Dialect::BigQuery;
+        let is_bigquery = self.dialect == DbtDialect::BigQuery;
         let (family, action) = name.split_once('_').unwrap_or_default();
         let action = if matches!(family, "date" | "datetime" | "timestamp") {
             action
@@ -118,7 +118,7 @@ impl ExpressionRewriter<'_, '_> {
             }
             ("dateadd" | "timestampadd", _, [part, amount, value]) => {
                 let unit = unit(&part.to_string())?;
-                let keeps_date = self.dialect == Dialect::Snowflake
+                let keeps_date = self.dialect == DbtDialect::Snowflake
                     && is_whole_days(unit)
                     && text_of(value).is_none();
                 format!(
@@ -137,7 +137,7 @@ impl ExpressionRewriter<'_, '_> {
             ("dbt_spine", _, [part, start, end]) => {
                 let unit = unit(&part.to_string())?;
                 let step = interval(&super::expressions::raw("1".to_owned()), unit)?;
-                if self.dialect == Dialect::Snowflake
+                if self.dialect == DbtDialect::Snowflake
                     && is_whole_days(unit)
                     && self.type_of(start) == DataType::Date
                 {
@@ -164,7 +164,7 @@ impl ExpressionRewriter<'_, '_> {
     }
 
     fn truncate(&mut self, unit: &str, value: &Expr) -> String {
-        let sql = if self.dialect == Dialect::BigQuery && unit == "week" {
+        let sql = if self.dialect == DbtDialect::BigQuery && unit == "week" {
             // Its weeks begin on Sunday.
             format!(
                 "(date_trunc('week', {} + interval '1 day') - interval '1 day')",
@@ -173,7 +173,7 @@ impl ExpressionRewriter<'_, '_> {
         } else {
             format!("date_trunc('{unit}', {value})")
         };
-        let keeps_date = matches!(self.dialect, Dialect::Snowflake | Dialect::BigQuery)
+        let keeps_date = matches!(self.dialect, DbtDialect::Snowflake | DbtDialect::BigQuery)
             && self.type_of(value) == DataType::Date;
         if keeps_date {
             format!("cast({sql} as date)")
@@ -220,10 +220,10 @@ impl ExpressionRewriter<'_, '_> {
     ) -> Result<String, TranslationNote> {
         let written = written.trim_matches('\'').to_lowercase();
         let part = match (written.as_str(), self.dialect) {
-            ("dayofweek", Dialect::BigQuery) => {
+            ("dayofweek", DbtDialect::BigQuery) => {
                 return Ok(format!("(date_part('dow', {value}) + 1)"));
             }
-            ("week", Dialect::BigQuery) => {
+            ("week", DbtDialect::BigQuery) => {
                 return Err(TranslationNote::new(
                     "week",
                     "Runi numbers weeks like `isoweek`",
@@ -231,7 +231,7 @@ impl ExpressionRewriter<'_, '_> {
             }
             ("isodow", _) => return Ok(format!("((date_part('dow', {value}) + 6) % 7 + 1)")),
             ("date", _) => return self.cast(false, value, "date"),
-            ("second", Dialect::Postgres) | ("epoch", Dialect::Snowflake) => {
+            ("second", DbtDialect::Postgres) | ("epoch", DbtDialect::Snowflake) => {
                 self.unverified(&written);
                 written.as_str()
             }

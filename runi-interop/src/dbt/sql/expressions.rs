@@ -4,7 +4,7 @@ use super::layout::literal;
 use super::queries::QueryTranslator;
 use super::types::data_type;
 use super::{MAX_BYTES, TranslationNote, columns, too_large};
-use crate::dbt::Dialect;
+use crate::dbt::DbtDialect;
 use runi_model::schema::Schema;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
@@ -110,8 +110,8 @@ impl QueryTranslator<'_> {
             .filter(|options| options.nulls_first.is_none())
         {
             options.nulls_first = match (self.dialect, options.asc) {
-                (Dialect::DuckDb | Dialect::BigQuery, Some(false)) => Some(false),
-                (Dialect::BigQuery, _) => Some(true),
+                (DbtDialect::DuckDb | DbtDialect::BigQuery, Some(false)) => Some(false),
+                (DbtDialect::BigQuery, _) => Some(true),
                 _ => None,
             };
         }
@@ -119,7 +119,7 @@ impl QueryTranslator<'_> {
 }
 
 pub(super) struct ExpressionRewriter<'r, 't> {
-    pub(super) dialect: Dialect,
+    pub(super) dialect: DbtDialect,
     pub(super) translator: &'r mut QueryTranslator<'t>,
     scope: &'r RewriteScope,
     /// The number of sub-queries around the visited part. They are translated with their own scope.
@@ -283,7 +283,7 @@ impl ExpressionRewriter<'_, '_> {
                 escape_char,
                 ..
             } => {
-                let is_literal = matches!(self.dialect, Dialect::DuckDb | Dialect::Snowflake)
+                let is_literal = matches!(self.dialect, DbtDialect::DuckDb | DbtDialect::Snowflake)
                     && escape_char.is_none();
                 if let Some(text) =
                     text_of(pattern).filter(|text| is_literal && text.contains('\\'))
@@ -367,7 +367,7 @@ impl ExpressionRewriter<'_, '_> {
             }
             // The warehouse turns the date into a timestamp, and Runi would drop the hours.
             Op::Plus | Op::Minus
-                if self.dialect != Dialect::Snowflake
+                if self.dialect != DbtDialect::Snowflake
                     && right.to_string().to_lowercase().contains("interval") =>
             {
                 if matches!(
@@ -384,7 +384,7 @@ impl ExpressionRewriter<'_, '_> {
                 return is_date.then(|| format!("(cast({left} as timestamp) {op} {right})"));
             }
             Op::Plus
-                if self.dialect != Dialect::Snowflake
+                if self.dialect != DbtDialect::Snowflake
                     && left.to_string().to_lowercase().starts_with("interval") =>
             {
                 return (self.type_of(right) == DataType::Date)
@@ -415,9 +415,9 @@ impl ExpressionRewriter<'_, '_> {
 
         match self.dialect {
             _ if is_float(&left) || is_float(&right) || left == DataType::Interval => None,
-            Dialect::DuckDb => as_float,
-            Dialect::BigQuery if are_whole => as_float,
-            Dialect::Postgres if are_whole => {
+            DbtDialect::DuckDb => as_float,
+            DbtDialect::BigQuery if are_whole => as_float,
+            DbtDialect::Postgres if are_whole => {
                 self.remark("/", "`/` drops the remainder of whole numbers; PostgreSQL keeps it if one of them is a sum of `bigint`");
                 None
             }
@@ -428,12 +428,12 @@ impl ExpressionRewriter<'_, '_> {
                 );
                 as_float
             }
-            Dialect::Postgres => {
+            DbtDialect::Postgres => {
                 self.remark("/", "a quotient of decimals has 16 digits after the point, and PostgreSQL can have more");
                 Some(format!("({exact})"))
             }
-            Dialect::BigQuery => Some(format!("round({exact}, 9)")),
-            Dialect::Snowflake => {
+            DbtDialect::BigQuery => Some(format!("round({exact}, 9)")),
+            DbtDialect::Snowflake => {
                 let scale = if let DataType::Decimal { scale, .. } = left {
                     scale
                 } else {
@@ -464,13 +464,15 @@ impl ExpressionRewriter<'_, '_> {
             // Runi cuts the fraction off, and the warehouses round.
             DataType::Int64 => {
                 let from = self.type_of(expr);
-                if is_float(&from) && matches!(self.dialect, Dialect::DuckDb | Dialect::Postgres) {
+                if is_float(&from)
+                    && matches!(self.dialect, DbtDialect::DuckDb | DbtDialect::Postgres)
+                {
                     value = round_to_even(expr);
                 } else if from.is_numeric() && !from.is_integer() {
                     value = format!("round({value})");
                 } else if may_fail
                     && from == DataType::String
-                    && matches!(self.dialect, Dialect::DuckDb | Dialect::Snowflake)
+                    && matches!(self.dialect, DbtDialect::DuckDb | DbtDialect::Snowflake)
                 {
                     // They also read a text with a fraction.
                     value = format!("round(try_cast({value} as decimal(38, 9)))");
@@ -483,7 +485,7 @@ impl ExpressionRewriter<'_, '_> {
             }
             DataType::String => match self.type_of(expr) {
                 DataType::Timestamp { zone: None, .. }
-                    if matches!(self.dialect, Dialect::DuckDb | Dialect::Postgres) =>
+                    if matches!(self.dialect, DbtDialect::DuckDb | DbtDialect::Postgres) =>
                 {
                     return Ok(format!(
                         "rtrim(rtrim(to_char({value}, '%Y-%m-%d %H:%M:%S%.6f'), '0'), '.')"
@@ -495,17 +497,17 @@ impl ExpressionRewriter<'_, '_> {
                         format!("the text of a `{from}` can differ from that in {}, and so can its hash", self.dialect.name()),
                     );
                 }
-                _ if name.contains('(') && self.dialect == Dialect::Postgres => {
+                _ if name.contains('(') && self.dialect == DbtDialect::Postgres => {
                     self.remark(&name, "the cast does not shorten the text")
                 }
                 _ => {}
             },
             DataType::Decimal { .. }
-                if self.dialect == Dialect::Postgres && !name.contains('(') =>
+                if self.dialect == DbtDialect::Postgres && !name.contains('(') =>
             {
                 self.remark(&name, "`numeric` without digits becomes `decimal(38, 9)`");
             }
-            DataType::Timestamp { zone: None, .. } if self.dialect != Dialect::BigQuery => {
+            DataType::Timestamp { zone: None, .. } if self.dialect != DbtDialect::BigQuery => {
                 let has_offset = |text: &str| {
                     text.split_once(':')
                         .is_some_and(|(_, time)| time.contains(['+', '-']))

@@ -2,7 +2,7 @@
 
 use super::TranslationNote;
 use super::expressions::{ExpressionRewriter, is_float, operand, raw, round_to_even};
-use crate::dbt::Dialect;
+use crate::dbt::DbtDialect;
 use runi_model::types::DataType;
 use sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
@@ -46,7 +46,7 @@ impl ExpressionRewriter<'_, '_> {
         self.translator.place_nulls(&mut function.within_group);
         if let Some(WindowType::WindowSpec(window)) = &mut function.over {
             self.translator.place_nulls(&mut window.order_by);
-            if self.dialect == Dialect::Snowflake
+            if self.dialect == DbtDialect::Snowflake
                 && window.window_frame.is_none()
                 && matches!(name, "last_value" | "nth_value")
             {
@@ -68,7 +68,7 @@ impl ExpressionRewriter<'_, '_> {
                     )));
             }
             if name == "string_agg" && list.args.len() == 1 {
-                let separator = if self.dialect == Dialect::Snowflake {
+                let separator = if self.dialect == DbtDialect::Snowflake {
                     "''"
                 } else {
                     "','"
@@ -94,7 +94,7 @@ impl ExpressionRewriter<'_, '_> {
             return Ok(Some(sql));
         }
         if !SAME.split(' ').any(|same| same == name)
-            || written == "listagg" && self.dialect == Dialect::Snowflake
+            || written == "listagg" && self.dialect == DbtDialect::Snowflake
         {
             self.unverified(&written);
         }
@@ -112,8 +112,8 @@ impl ExpressionRewriter<'_, '_> {
             "avg" | "median" => {
                 let ty = self.type_of(arg);
                 let is_exact = matches!(ty, DataType::Decimal { .. });
-                if self.dialect != Dialect::DuckDb
-                    && (is_exact || ty.is_integer() && self.dialect != Dialect::BigQuery)
+                if self.dialect != DbtDialect::DuckDb
+                    && (is_exact || ty.is_integer() && self.dialect != DbtDialect::BigQuery)
                 {
                     self.remark(name, format!("`{name}` returns a float, and the warehouse a decimal; the last digits can differ"));
                 }
@@ -131,7 +131,7 @@ impl ExpressionRewriter<'_, '_> {
     }
 
     fn scalar(&mut self, name: &str, args: &[Expr]) -> Result<Option<String>, TranslationNote> {
-        let passes_null = matches!(self.dialect, Dialect::Snowflake | Dialect::BigQuery);
+        let passes_null = matches!(self.dialect, DbtDialect::Snowflake | DbtDialect::BigQuery);
         let joined = |separator: &str| args.iter().map(operand).collect::<Vec<_>>().join(separator);
 
         Ok(Some(match (name, args) {
@@ -141,7 +141,9 @@ impl ExpressionRewriter<'_, '_> {
             ("zeroifnull", [value]) => format!("coalesce({value}, 0)"),
             ("nullifzero", [value]) => format!("nullif({value}, 0)"),
             ("mod", [_, _]) => format!("({})", joined(" % ")),
-            ("div", [_, _]) if self.dialect == Dialect::BigQuery => format!("({})", joined(" / ")),
+            ("div", [_, _]) if self.dialect == DbtDialect::BigQuery => {
+                format!("({})", joined(" / "))
+            }
             ("sign", [value]) => format!("cast(signum({value}) as int64)"),
             ("pow" | "power", [base, exponent]) if is_float(&self.type_of(base)) => {
                 format!("power({base}, {exponent})")
@@ -172,14 +174,14 @@ impl ExpressionRewriter<'_, '_> {
                 )
             }
             ("round", [value])
-                if self.dialect == Dialect::Postgres && is_float(&self.type_of(value)) =>
+                if self.dialect == DbtDialect::Postgres && is_float(&self.type_of(value)) =>
             {
                 round_to_even(value)
             }
             ("dbt_md5", [text]) => format!("md5({text})"),
             // BigQuery's `md5` returns bytes, and Runi's returns what `to_hex` makes of them.
             ("to_hex", [hash])
-                if self.dialect == Dialect::BigQuery && hash.to_string().starts_with("md5(") =>
+                if self.dialect == DbtDialect::BigQuery && hash.to_string().starts_with("md5(") =>
             {
                 hash.to_string()
             }

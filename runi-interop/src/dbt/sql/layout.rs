@@ -1,7 +1,7 @@
 //! The tokens of a query: their case and quotes before the translation, and the author's lines and comments after it.
 
 use super::TranslationNote;
-use crate::dbt::Dialect;
+use crate::dbt::DbtDialect;
 use crate::names::is_ascii_name;
 use crate::text::one_line;
 use similar::{Algorithm, DiffOp, DiffTag, capture_diff_slices};
@@ -43,7 +43,7 @@ pub(in crate::dbt) fn literal(text: &str) -> String {
 pub(super) fn tokens(
     sql: &str,
     grammar: &dyn sqlparser::dialect::Dialect,
-    dialect: Dialect,
+    dialect: DbtDialect,
 ) -> Result<Vec<TokenWithSpan>, ParserError> {
     let mut tokens = Tokenizer::new(grammar, sql).tokenize_with_location()?;
     for TokenWithSpan { token, .. } in &mut tokens {
@@ -60,8 +60,8 @@ pub(super) fn tokens(
                         "a name contains a quote, a backslash or a line break".to_owned(),
                     ));
                 }
-                if dialect != Dialect::Postgres
-                    && (dialect != Dialect::Snowflake || word.value == word.value.to_uppercase())
+                if dialect != DbtDialect::Postgres
+                    && (dialect != DbtDialect::Snowflake || word.value == word.value.to_uppercase())
                 {
                     word.value = word.value.to_lowercase();
                 }

@@ -13,7 +13,7 @@ mod types;
 pub(super) use layout::literal;
 pub(super) use types::data_type;
 
-use super::Dialect;
+use super::DbtDialect;
 use super::jinja::RELATIONS;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{SqlEngine, SqlError, SqlErrorKind};
@@ -54,7 +54,7 @@ pub(super) struct TranslatedQuery {
 /// `relations` are the columns of the resources that the query may read, by id.
 pub(super) fn translate(
     sql: &str,
-    dialect: Dialect,
+    dialect: DbtDialect,
     relations: &BTreeMap<String, Schema>,
 ) -> Result<TranslatedQuery, TranslationNote> {
     if sql.len() > MAX_BYTES {
@@ -62,10 +62,10 @@ pub(super) fn translate(
     }
 
     let grammar: &dyn sqlparser::dialect::Dialect = match dialect {
-        Dialect::DuckDb => &DuckDbDialect {},
-        Dialect::Postgres => &PostgreSqlDialect {},
-        Dialect::Snowflake => &SnowflakeDialect {},
-        Dialect::BigQuery => &BigQueryDialect {},
+        DbtDialect::DuckDb => &DuckDbDialect {},
+        DbtDialect::Postgres => &PostgreSqlDialect {},
+        DbtDialect::Snowflake => &SnowflakeDialect {},
+        DbtDialect::BigQuery => &BigQueryDialect {},
     };
 
     let invalid = |error: ParserError| {

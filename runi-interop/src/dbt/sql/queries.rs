@@ -3,7 +3,7 @@
 use super::expressions::{RewriteScope, bare, raw};
 use super::layout::is_plain;
 use super::{TranslationNote, columns, too_large};
-use crate::dbt::Dialect;
+use crate::dbt::DbtDialect;
 use crate::dbt::jinja::RELATIONS;
 use runi_model::schema::Schema;
 use sqlparser::ast::{
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 pub(super) struct QueryTranslator<'t> {
-    pub(super) dialect: Dialect,
+    pub(super) dialect: DbtDialect,
     relations: &'t BTreeMap<String, Schema>,
     /// The names of all `with` queries, which would hide a source of the same name.
     taken: BTreeSet<String>,
@@ -63,7 +63,7 @@ impl Visitor for CteNameCollector {
 
 impl<'t> QueryTranslator<'t> {
     pub(super) fn new(
-        dialect: Dialect,
+        dialect: DbtDialect,
         relations: &'t BTreeMap<String, Schema>,
         query: &Query,
     ) -> Result<Self, TranslationNote> {
@@ -195,7 +195,7 @@ impl<'t> QueryTranslator<'t> {
         }
 
         // If a column and an alias have the same name, only BigQuery groups by the alias.
-        if let (Dialect::BigQuery, GroupByExpr::Expressions(keys, _)) =
+        if let (DbtDialect::BigQuery, GroupByExpr::Expressions(keys, _)) =
             (self.dialect, &mut select.group_by)
         {
             for key in keys {

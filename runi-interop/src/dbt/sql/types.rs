@@ -1,6 +1,6 @@
 //! The types of the warehouses.
 
-use crate::dbt::Dialect;
+use crate::dbt::DbtDialect;
 use runi_model::types::{DataType, TimeUnit};
 
 pub(super) fn timestamp(has_zone: bool) -> DataType {
@@ -11,7 +11,7 @@ pub(super) fn timestamp(has_zone: bool) -> DataType {
 }
 
 /// The type with this name in a warehouse. All whole numbers are `int64`, because Runi would not widen them in calculations.
-pub(in crate::dbt) fn data_type(written: &str, dialect: Dialect) -> Option<DataType> {
+pub(in crate::dbt) fn data_type(written: &str, dialect: DbtDialect) -> Option<DataType> {
     let written = written.to_lowercase();
     let (name, rest) = written.split_once('(').unwrap_or((&written, ")"));
     let (digits, after) = rest.split_once(')')?;
@@ -24,8 +24,8 @@ pub(in crate::dbt) fn data_type(written: &str, dialect: Dialect) -> Option<DataT
         "boolean" | "bool" => DataType::Boolean,
         "tinyint" | "smallint" | "int" | "integer" | "bigint" | "hugeint" | "int2" | "int4"
         | "int8" | "int64" => DataType::Int64,
-        "real" | "float4" if dialect != Dialect::Snowflake => DataType::Float32,
-        "float" if dialect == Dialect::DuckDb => DataType::Float32,
+        "real" | "float4" if dialect != DbtDialect::Snowflake => DataType::Float32,
+        "float" if dialect == DbtDialect::DuckDb => DataType::Float32,
         "real" | "float4" | "float" | "float8" | "float64" | "double" | "double precision" => {
             DataType::Float64
         }
@@ -33,9 +33,9 @@ pub(in crate::dbt) fn data_type(written: &str, dialect: Dialect) -> Option<DataT
             let (precision, scale) = match (digits.as_slice(), dialect) {
                 ([precision, scale], _) => (*precision, *scale),
                 ([precision], _) => (*precision, 0),
-                (_, Dialect::DuckDb) => (18, 3),
-                (_, Dialect::Snowflake) => (38, 0),
-                (_, Dialect::Postgres | Dialect::BigQuery) => (38, 9),
+                (_, DbtDialect::DuckDb) => (18, 3),
+                (_, DbtDialect::Snowflake) => (38, 0),
+                (_, DbtDialect::Postgres | DbtDialect::BigQuery) => (38, 9),
             };
             DataType::Decimal {
                 precision,
@@ -46,7 +46,7 @@ pub(in crate::dbt) fn data_type(written: &str, dialect: Dialect) -> Option<DataT
         | "uuid" => DataType::String,
         "date" => DataType::Date,
         "time" | "time without time zone" => DataType::Time,
-        "timestamp" => timestamp(dialect == Dialect::BigQuery),
+        "timestamp" => timestamp(dialect == DbtDialect::BigQuery),
         "datetime" | "timestamp_ntz" | "timestamp without time zone" => timestamp(false),
         "timestamptz" | "timestamp_tz" | "timestamp_ltz" | "timestamp with time zone" => {
             timestamp(true)

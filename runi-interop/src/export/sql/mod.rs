@@ -8,11 +8,11 @@ mod types;
 use super::ExportedText;
 use crate::compare;
 use crate::import;
-use crate::loss::Loss;
+use crate::loss::ConversionLoss;
 use crate::names;
 use crate::sql::{self, DdlDialect};
 use crate::text;
-use runi_model::contract::{Contract, Field, Key, ValueRange};
+use runi_model::contract::{Contract, Field, UniqueKey, ValueRange};
 use runi_model::types::DataType;
 use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
 use sqlparser::keywords::ALL_KEYWORDS;
@@ -45,11 +45,11 @@ pub(super) fn export(contracts: &[Contract], dialect: DdlDialect) -> ExportedTex
 }
 
 /// Imports the output again and reports all differences.
-fn losses(contracts: &[Contract], text: &str, dialect: DdlDialect) -> Vec<Loss> {
+fn losses(contracts: &[Contract], text: &str, dialect: DdlDialect) -> Vec<ConversionLoss> {
     let imported = match import::sql::import_text(text, dialect, Default::default()) {
         Ok(imported) => imported.contracts,
         Err(error) => {
-            return vec![Loss::new(
+            return vec![ConversionLoss::new(
                 "",
                 format!("the output cannot be imported again: {error}"),
             )];
@@ -61,7 +61,7 @@ fn losses(contracts: &[Contract], text: &str, dialect: DdlDialect) -> Vec<Loss> 
         let position = tables.iter().position(|other| other.name == contract.name);
         match position.and_then(|position| imported.get(position)) {
             Some(table) => losses.extend(compare::losses("SQL", contract, table)),
-            None => losses.push(Loss::new(
+            None => losses.push(ConversionLoss::new(
                 &contract.name,
                 "SQL has no tables without columns; the contract is left out",
             )),
@@ -454,7 +454,7 @@ impl TableDdl<'_> {
         }
     }
 
-    fn key(&self, key: &Key) -> Option<String> {
+    fn key(&self, key: &UniqueKey) -> Option<String> {
         let columns: Vec<String> = key
             .columns
             .iter()
@@ -481,7 +481,7 @@ impl TableDdl<'_> {
     }
 
     /// Whether the referenced table is already written, and the referenced column is unique.
-    fn can_reference(&self, reference: &runi_model::contract::Reference) -> bool {
+    fn can_reference(&self, reference: &runi_model::contract::ForeignKey) -> bool {
         let target_table = self
             .contracts
             .iter()

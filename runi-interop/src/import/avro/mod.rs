@@ -10,12 +10,12 @@ mod defaults;
 mod types;
 
 use crate::error::ImportError;
-use crate::import::{Input, check_schema_size, select_contracts};
-use crate::loss::{Imported, Loss};
+use crate::import::{ImportInput, check_schema_size, select_contracts};
+use crate::loss::{ConversionLoss, ImportedContracts};
 use crate::names::{self, UniqueNames};
 use crate::parts;
 use apache_avro::Schema;
-use runi_model::contract::{Contract, Field, Renamed};
+use runi_model::contract::{Contract, Field, RenamedField};
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 
@@ -25,7 +25,7 @@ type AvroObject = Map<String, Value>;
 static NOTHING: Value = Value::Null;
 
 /// Imports a schema. Each record at its top level, or in a union there, becomes a contract.
-pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
+pub(super) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     check_schema_size(FORMAT, input.bytes.len())?;
     let schema: Value =
         serde_json::from_str(&super::text(FORMAT, input.bytes)?).map_err(|error| {
@@ -60,10 +60,10 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
 
     select_contracts(
         FORMAT,
-        Imported {
+        ImportedContracts {
             contracts,
             losses: reader.losses,
-            ..Imported::default()
+            ..ImportedContracts::default()
         },
         input.options,
     )
@@ -136,7 +136,7 @@ fn full_name(object: &AvroObject, around: &str) -> Option<(String, String)> {
 struct AvroReader<'v> {
     /// Definitions by full name, each with the namespace inside it.
     named: HashMap<String, (&'v AvroObject, String)>,
-    losses: Vec<Loss>,
+    losses: Vec<ConversionLoss>,
     /// The full names of the enclosing records, to detect recursion.
     open: Vec<String>,
     depth: usize,
@@ -185,7 +185,7 @@ impl<'v> AvroReader<'v> {
     }
 
     fn add_loss(&mut self, at: &str, message: impl Into<String>) {
-        self.losses.push(Loss::new(at, message));
+        self.losses.push(ConversionLoss::new(at, message));
     }
 
     fn contract(&mut self, record: &'v AvroObject) -> Result<Contract, ImportError> {
@@ -210,7 +210,7 @@ impl<'v> AvroReader<'v> {
             field.name = names.unique(field.name);
             contract
                 .renamed
-                .extend(aliases.into_iter().map(|from| Renamed {
+                .extend(aliases.into_iter().map(|from| RenamedField {
                     from,
                     to: field.name.clone(),
                     until: None,
@@ -219,16 +219,17 @@ impl<'v> AvroReader<'v> {
         }
         self.open.pop();
 
-        let (used, free): (Vec<Renamed>, Vec<Renamed>) = std::mem::take(&mut contract.renamed)
-            .into_iter()
-            .partition(|renamed| {
-                contract
-                    .fields
-                    .iter()
-                    .any(|field| field.name == renamed.from)
-            });
+        let (used, free): (Vec<RenamedField>, Vec<RenamedField>) =
+            std::mem::take(&mut contract.renamed)
+                .into_iter()
+                .partition(|renamed| {
+                    contract
+                        .fields
+                        .iter()
+                        .any(|field| field.name == renamed.from)
+                });
         contract.renamed = free;
-        for Renamed { from, to, .. } in used {
+        for RenamedField { from, to, .. } in used {
             self.add_loss(
                 &format!("{full}.{to}"),
                 format!("the alias `{from}` is dropped: another field has this name"),

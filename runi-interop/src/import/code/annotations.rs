@@ -6,7 +6,7 @@ use crate::import::bound::BoundKind;
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, parse, write};
 use runi_model::contract::{Contract, Field};
-use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange, TextSize};
 use runi_model::diagnostics::interop::{FOREIGN_VALUE, foreign_tag};
 use runi_model::types::DataType;
 
@@ -169,7 +169,7 @@ pub(super) fn parse_type(
         _ => {
             problems.push(Diagnostic::new(
                 &FOREIGN_VALUE,
-                Place::range(path, range),
+                DiagnosticSpan::range(path, range),
                 format!("`{words}` is not a valid type"),
             ));
             DataType::Unknown
@@ -185,7 +185,7 @@ fn parse_contract(
     problems: &mut Vec<Diagnostic>,
 ) -> Option<Contract> {
     let (file, found) = lower::contracts(path, &parse(text, FileKind::Contract));
-    let place = |at: Option<TextRange>| {
+    let span = |at: Option<TextRange>| {
         let at = at.map_or(0, |range| usize::from(range.start()));
         let piece = pieces
             .iter()
@@ -195,7 +195,7 @@ fn parse_contract(
     };
     problems.extend(found.iter().map(|problem| {
         foreign_tag(
-            Place::range(path, place(problem.place.text_range())),
+            DiagnosticSpan::range(path, span(problem.span.text_range())),
             problem,
         )
     }));

@@ -2,7 +2,7 @@
 
 use super::annotations::{AnnotationBound, AnnotationKind, CodeAnnotation};
 use runi_lang::syntax::write;
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::interop::foreign_value;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
@@ -73,7 +73,7 @@ pub(super) fn convert_conditions(
                 other => {
                     let why = format!("the field is `{other}`");
                     problems.push(foreign_value(
-                        Place::range(path, annotation.range),
+                        DiagnosticSpan::range(path, annotation.range),
                         "list of values",
                         &values.join(", "),
                         &why,
@@ -163,7 +163,7 @@ fn merge_bounds(
         }
         if !is_valid_value(bound_type, &value) || (is_length && value.starts_with('-')) {
             problems.push(foreign_value(
-                Place::range(path, origin.range),
+                DiagnosticSpan::range(path, origin.range),
                 &format!("bound for `{ty}`"),
                 &value,
                 &format!("the value of `{word}`"),

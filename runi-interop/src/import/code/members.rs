@@ -3,7 +3,7 @@
 use super::resolve::TypeResolver;
 use super::{DeclKind, SourceType, StructMember, TypeDecl};
 use crate::import::{MAX_DEPTH, MAX_FIELDS};
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::interop::endless_type;
 use std::collections::BTreeMap;
 
@@ -139,7 +139,7 @@ impl<'a> TypeResolver<'a> {
                 .collect();
             path.push(member.name.clone());
             self.problems.push(endless_type(
-                Place::range(self.path, member.range),
+                DiagnosticSpan::range(self.path, member.range),
                 name,
                 &path,
             ));

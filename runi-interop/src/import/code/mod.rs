@@ -16,7 +16,7 @@ pub(super) use keywords::{KeywordValue, contract_keyword, field_keyword};
 pub(super) use resolve::resolve;
 pub(super) use serialized::replace_serialized_type;
 
-use crate::Loss;
+use crate::ConversionLoss;
 use runi_model::diagnostic::{Diagnostic, TextRange, TextSize};
 use runi_model::types::{DataType, TimeUnit};
 
@@ -27,7 +27,7 @@ pub(super) struct SourceDeclarations {
     pub(super) decls: Vec<TypeDecl>,
     /// The members of anonymous structs.
     pub(super) inline: Vec<Vec<StructMember>>,
-    pub(super) losses: Vec<Loss>,
+    pub(super) losses: Vec<ConversionLoss>,
     pub(super) problems: Vec<Diagnostic>,
 }
 

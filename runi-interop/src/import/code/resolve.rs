@@ -4,11 +4,11 @@ use super::annotations::{self, AnnotationKind, CodeAnnotation, tag_name};
 use super::columns::AnnotatedColumn;
 use super::{DeclKind, LineEnds, SourceDeclarations, StructMember, TypeDecl};
 use crate::check;
-use crate::import::{Input, MAX_DEPTH, MAX_FIELDS, key};
-use crate::{ImportError, Imported, Loss};
+use crate::import::{ImportInput, MAX_DEPTH, MAX_FIELDS, key};
+use crate::{ConversionLoss, ImportError, ImportedContracts};
 use runi_lang::syntax::write;
 use runi_model::contract::Contract;
-use runi_model::diagnostic::{Diagnostic, Place, TextRange};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange};
 use runi_model::diagnostics::interop::{foreign_tag, unwritable};
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 pub(in crate::import) fn resolve(
     source: SourceDeclarations,
     format: &'static str,
-    input: &Input<'_>,
+    input: &ImportInput<'_>,
     lines: &LineEnds,
-) -> Result<Imported, ImportError> {
+) -> Result<ImportedContracts, ImportError> {
     let SourceDeclarations {
         decls,
         inline,
@@ -66,17 +66,17 @@ pub(in crate::import) fn resolve(
         ..
     } = resolver;
     if !diagnostics.is_empty() {
-        diagnostics.sort_by_key(|problem| problem.place.text_range().map(TextRange::start));
+        diagnostics.sort_by_key(|problem| problem.span.text_range().map(TextRange::start));
         diagnostics.dedup();
         return Err(ImportError::Source { diagnostics });
     }
 
     losses.sort_by(|a, b| (a.line, a).cmp(&(b.line, b)));
     losses.dedup();
-    Ok(Imported {
+    Ok(ImportedContracts {
         contracts,
         losses,
-        ..Imported::default()
+        ..ImportedContracts::default()
     })
 }
 
@@ -85,7 +85,7 @@ pub(super) struct TypeResolver<'a> {
     pub(super) inline: &'a [Vec<StructMember>],
     pub(super) path: &'a str,
     pub(super) lines: &'a LineEnds,
-    pub(super) losses: Vec<Loss>,
+    pub(super) losses: Vec<ConversionLoss>,
     pub(super) problems: Vec<Diagnostic>,
     /// The number of members read so far.
     pub(super) parts: usize,
@@ -99,7 +99,7 @@ impl<'a> TypeResolver<'a> {
     pub(super) fn add_loss(&mut self, at: &str, range: TextRange, message: impl Into<String>) {
         // Members from other files of the package have an empty range.
         let line = (!range.is_empty()).then(|| self.lines.of(range.start()));
-        self.losses.push(Loss {
+        self.losses.push(ConversionLoss {
             at: at.to_owned(),
             message: message.into(),
             line,
@@ -208,7 +208,7 @@ impl<'a> TypeResolver<'a> {
                     .and_then(|(_, column)| origins.get(column));
                 let range = column.map_or(decl.range, |(range, _)| *range);
                 self.problems.push(unwritable(
-                    Place::range(self.path, range),
+                    DiagnosticSpan::range(self.path, range),
                     &error.at,
                     &error.why,
                 ));
@@ -240,8 +240,8 @@ impl<'a> TypeResolver<'a> {
                 }
                 _ => None,
             };
-            let place = Place::range(self.path, range.unwrap_or(decl.range));
-            self.problems.push(foreign_tag(place, &problem));
+            let span = DiagnosticSpan::range(self.path, range.unwrap_or(decl.range));
+            self.problems.push(foreign_tag(span, &problem));
         }
     }
 }

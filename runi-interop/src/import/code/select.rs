@@ -2,8 +2,8 @@
 
 use super::resolve::TypeResolver;
 use super::{DeclKind, SourceType, TypeDecl};
-use crate::import::Options;
-use runi_model::diagnostic::Place;
+use crate::import::ImportOptions;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::interop::foreign_type;
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ impl<'a> TypeResolver<'a> {
     pub(super) fn select_types(
         &mut self,
         decls: &'a [TypeDecl],
-        options: &Options,
+        options: &ImportOptions,
     ) -> Vec<&'a TypeDecl> {
         let types = &options.types;
         let own: Vec<&TypeDecl> = decls
@@ -24,7 +24,7 @@ impl<'a> TypeResolver<'a> {
             let known: Vec<&str> = own.iter().map(|decl| decl.name.as_str()).collect();
             for name in types.iter().filter(|name| !known.contains(&name.as_str())) {
                 self.problems
-                    .push(foreign_type(Place::file(self.path), name, &known));
+                    .push(foreign_type(DiagnosticSpan::file(self.path), name, &known));
             }
             return types
                 .iter()

@@ -1,7 +1,7 @@
 //! Types that code of their own writes, such as a method `MarshalJSON` in Go or an `impl Serialize` in Rust.
 
 use super::{DeclKind, SourceDeclarations, SourceType};
-use crate::Loss;
+use crate::ConversionLoss;
 
 /// Replaces a type whose data does not have its fields. A struct that no other type contains keeps its fields, with a loss: usually its code only
 /// adds or changes some of them.
@@ -26,7 +26,7 @@ pub(in crate::import) fn replace_serialized_type(
     if is_used || !matches!(decl.kind, DeclKind::Struct(_)) {
         decl.kind = DeclKind::Alias(replacement);
     } else if !decl.is_from_other_file {
-        source.losses.push(Loss::new(
+        source.losses.push(ConversionLoss::new(
             name,
             "its own code writes it, so the data may have other fields",
         ));

@@ -11,22 +11,22 @@ use super::code::{
     self, AnnotationKind, CodeAnnotation, DeclKind, LineEnds, SourceDeclarations, SourceType,
     StructMember, TypeDecl,
 };
-use super::{Input, MAX_DEPTH};
-use crate::{ImportError, Imported};
+use super::{ImportInput, MAX_DEPTH};
+use crate::{ImportError, ImportedContracts};
 use facts::GoFileFacts;
-use runi_model::diagnostic::{Diagnostic, Place, TextRange};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange};
 use runi_model::diagnostics::interop::FOREIGN_UNREADABLE;
 use tree_sitter::{Node, Parser, Tree};
 
 const FORMAT: &str = "Go";
 
 /// Imports the structs of a file. They can use types from other files of the package.
-pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
+pub(super) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     let text = &*super::text(FORMAT, input.bytes)?;
     let tree =
         parse(text).ok_or_else(|| ImportError::unreadable(FORMAT, "the parser failed", None))?;
     if let Some(node) = first_error(&tree) {
-        let place = Place::range(
+        let span = DiagnosticSpan::range(
             input.name,
             code::range(
                 node.start_byte(),
@@ -39,7 +39,7 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
             "invalid Go syntax".to_owned()
         };
         return Err(ImportError::Source {
-            diagnostics: vec![Diagnostic::new(&FOREIGN_UNREADABLE, place, message)],
+            diagnostics: vec![Diagnostic::new(&FOREIGN_UNREADABLE, span, message)],
         });
     }
 

@@ -2,7 +2,7 @@
 
 use super::facts::GoFileFacts;
 use super::{GoReader, package_name, parse};
-use crate::import::Input;
+use crate::import::ImportInput;
 use crate::import::code::{DeclKind, SourceDeclarations, StructMember};
 use runi_model::diagnostic::TextRange;
 use std::fs;
@@ -16,7 +16,7 @@ const MAX_BYTES: u64 = 4 << 20;
 pub(super) fn add_other_files(
     source: &mut SourceDeclarations,
     facts: &mut GoFileFacts,
-    input: &Input<'_>,
+    input: &ImportInput<'_>,
     package: &str,
 ) {
     let Some(path) = input.path else { return };

@@ -7,7 +7,7 @@ use crate::import::code::{
     self, AnnotationKind, CodeAnnotation, KeywordValue, SourceType, StructMember,
 };
 use runi_lang::syntax::write;
-use runi_model::diagnostic::{Diagnostic, Place, TextRange};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange};
 use runi_model::diagnostics::interop::{FOREIGN_VALUE, foreign_value};
 
 /// Keys of struct tags that are also keywords of [`code::field_keyword`].
@@ -47,7 +47,7 @@ pub(super) fn read(
             let message = "invalid struct tag: write pairs `key:\"value\"`, separated by spaces";
             problems.push(Diagnostic::new(
                 &FOREIGN_VALUE,
-                Place::range(path, range),
+                DiagnosticSpan::range(path, range),
                 message,
             ));
             return true;
@@ -82,7 +82,7 @@ pub(super) fn read(
             key if KEYWORDS.contains(&key) && pair.value.trim().is_empty() => {
                 let what = format!("value for `{key}`");
                 problems.push(foreign_value(
-                    Place::range(path, pair.range),
+                    DiagnosticSpan::range(path, pair.range),
                     &what,
                     "",
                     "the value is empty",

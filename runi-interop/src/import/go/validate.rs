@@ -7,7 +7,7 @@ use crate::import::code::{
     self, AnnotationBound, AnnotationKind, CodeAnnotation, SourceType, StructMember,
 };
 use runi_lang::syntax::write;
-use runi_model::diagnostic::{Diagnostic, Place, TextRange};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange};
 use runi_model::diagnostics::interop::foreign_value;
 use runi_model::diagnostics::nearest;
 use runi_model::types::DataType;
@@ -119,7 +119,7 @@ fn convert(
     };
     let mut invalid_argument = |reason: &str| {
         problems.push(foreign_value(
-            Place::range(path, range),
+            DiagnosticSpan::range(path, range),
             &format!("argument for `{word}`"),
             value,
             reason,
@@ -191,7 +191,7 @@ fn convert(
                 .collect();
             if nearest(word, known.iter().copied()).is_some() {
                 problems.push(foreign_value(
-                    Place::range(path, range),
+                    DiagnosticSpan::range(path, range),
                     "validator",
                     word,
                     "",

@@ -23,14 +23,14 @@ mod rules;
 mod scalars;
 mod types;
 
-use super::{Input, Options};
+use super::{ImportInput, ImportOptions};
 use crate::document::{DocumentNode, DocumentReader, DocumentValue};
 use crate::error::ImportError;
-use crate::loss::Imported;
+use crate::loss::ImportedContracts;
 use crate::text;
 use files::{SchemaFiles, SchemaRef};
 use runi_model::contract::Contract;
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::interop::foreign_type;
 use serde_json::Value;
 use std::path::Path;
@@ -55,7 +55,7 @@ const MAX_AROUND: usize = 160;
 ///
 /// # Errors
 /// The text is not valid JSON, does not describe an object, or has keywords with values of the wrong type.
-pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
+pub fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     let source = super::text(FORMAT, input.bytes)?;
     let root = DocumentNode::json(FORMAT, &source)?;
     let files = SchemaFiles::load(input.name, root, input.path.and_then(Path::parent));
@@ -71,7 +71,7 @@ pub(crate) fn import_exported(schema: &Value) -> Vec<Contract> {
         &mut DocumentReader::default(),
         &files,
         "",
-        &Options::default(),
+        &ImportOptions::default(),
     )
     .unwrap_or_default()
 }
@@ -80,7 +80,7 @@ fn contracts(
     reader: &mut DocumentReader,
     files: &SchemaFiles,
     name: &str,
-    options: &Options,
+    options: &ImportOptions,
 ) -> Result<Vec<Contract>, ImportError> {
     let root = files.root();
     if !matches!(root.node.kind, DocumentValue::Map(_)) {
@@ -115,7 +115,7 @@ fn contracts(
         let Some((_, at)) = definitions.iter().find(|(name, _)| name == wanted) else {
             let known: Vec<&str> = definitions.iter().map(|(name, _)| *name).collect();
             return Err(ImportError::Source {
-                diagnostics: vec![foreign_type(Place::file(name), wanted, &known)],
+                diagnostics: vec![foreign_type(DiagnosticSpan::file(name), wanted, &known)],
             });
         };
         let called = options

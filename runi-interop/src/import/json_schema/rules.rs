@@ -8,7 +8,7 @@ use crate::document::{DocumentNode, DocumentReader, DocumentValue};
 use crate::import::bound::BoundKind;
 use crate::{parts, pattern, text};
 use runi_model::contract::FORMATS;
-use runi_model::contract::{Contract, Field, Rule, ValueRange};
+use runi_model::contract::{Contract, ContractRule, Field, ValueRange};
 use runi_model::scalar::Date;
 use runi_model::sql::{literal, quote_name};
 use runi_model::types::DataType;
@@ -20,7 +20,7 @@ const MAX_EXAMPLES: usize = 3;
 /// A field that is being read, and the rules that belong to its contract.
 pub(super) struct FieldDraft {
     pub(super) field: Field,
-    pub(super) rules: Vec<Rule>,
+    pub(super) rules: Vec<ContractRule>,
 }
 
 impl FieldDraft {
@@ -33,7 +33,7 @@ impl FieldDraft {
 
     fn rule(&mut self, title: String, condition: &str) {
         let column = quote_name(&self.field.name);
-        self.rules.push(Rule {
+        self.rules.push(ContractRule {
             title,
             sql: condition.replace("{}", &column),
             on_fail: None,

@@ -5,7 +5,7 @@ use super::{own_parts, reference};
 use crate::document::{DocumentNode, DocumentReader, TrackedObject};
 use crate::import::key;
 use crate::{pattern, text};
-use runi_model::contract::{Contract, Field, OnFail, Reference, Rule};
+use runi_model::contract::{Contract, ContractRule, Field, ForeignKey, OnFail};
 use runi_model::types::DataType;
 use serde_json::Value;
 
@@ -33,7 +33,7 @@ pub(super) fn quality(
     let title = quality
         .text(reader, "name")
         .unwrap_or_else(|| sql.to_owned());
-    contract.rules.push(Rule {
+    contract.rules.push(ContractRule {
         title: text::one_line(&title),
         sql: sql.to_owned(),
         on_fail: policy(own.get("on_fail")),
@@ -180,7 +180,7 @@ pub(super) fn relationship(
     let on_fail = policy(own_parts(reader, relationship).get("on_fail"));
     match found {
         Some(reference) => {
-            let reference = Reference {
+            let reference = ForeignKey {
                 on_fail,
                 ..reference
             };

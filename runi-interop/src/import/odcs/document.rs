@@ -4,16 +4,16 @@ use super::{FORMAT, PREFIX, check, dataset, own_parts};
 use crate::document::{DocumentNode, DocumentReader, TrackedObject};
 use crate::error::ImportError;
 use crate::text;
-use runi_model::contract::{Contract, Freshness, Owner};
-use runi_model::scalar::{Duration, Version};
+use runi_model::contract::{Contract, ContractOwner, Freshness};
+use runi_model::scalar::{Duration, SemanticVersion};
 use runi_model::types::DataType;
 use std::collections::HashMap;
 
 /// The properties of the document that apply to all of its contracts.
 #[derive(Default)]
 pub(super) struct SharedProperties {
-    pub(super) version: Option<Version>,
-    pub(super) owner: Option<Owner>,
+    pub(super) version: Option<SemanticVersion>,
+    pub(super) owner: Option<ContractOwner>,
     pub(super) prose: Vec<String>,
     /// Maps paths of ids to names of columns, for references by id.
     pub(super) ids: HashMap<String, String>,
@@ -180,7 +180,10 @@ fn identity(reader: &mut DocumentReader, document: &mut TrackedObject<'_>, schem
     }
 }
 
-fn version(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Option<Version> {
+fn version(
+    reader: &mut DocumentReader,
+    document: &mut TrackedObject<'_>,
+) -> Option<SemanticVersion> {
     let node = document.node("version")?;
     let written = document.text(reader, "version")?;
     let numbers = written.trim().trim_start_matches('v');
@@ -196,7 +199,7 @@ fn version(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Opt
     version
 }
 
-fn owner(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Option<Owner> {
+fn owner(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Option<ContractOwner> {
     let contact = contact(reader, document);
     let name = match document.node("team") {
         Some(node) if node.list().is_some() => member(reader, node),
@@ -214,8 +217,8 @@ fn owner(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Optio
             .filter(|name| !name.is_empty()),
         contact,
     ) {
-        (Some(name), contact) => Some(Owner { name, contact }),
-        (None, Some(contact)) => Some(Owner {
+        (Some(name), contact) => Some(ContractOwner { name, contact }),
+        (None, Some(contact)) => Some(ContractOwner {
             name: contact.clone(),
             contact: Some(contact),
         }),

@@ -12,14 +12,14 @@ mod property;
 
 pub(crate) use physical::{NUMBER_FORMATS, logical};
 
-use super::Input;
+use super::ImportInput;
 use crate::document::{DocumentNode, DocumentReader, TrackedObject};
 use crate::error::ImportError;
-use crate::loss::Imported;
+use crate::loss::ImportedContracts;
 use crate::{parts, text};
 use document::SharedProperties;
-use runi_model::contract::{Contract, Reference};
-use runi_model::diagnostic::Place;
+use runi_model::contract::{Contract, ForeignKey};
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::interop::foreign_type;
 use serde_json::{Map, Value};
 
@@ -32,7 +32,7 @@ pub(crate) const PREFIX: &str = "runi.";
 ///
 /// # Errors
 /// The text is not valid YAML or JSON, is not an ODCS 3 document, has values of the wrong type, or lacks a requested dataset.
-pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
+pub fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     let source = super::text(FORMAT, input.bytes)?;
     let root = DocumentNode::yaml(FORMAT, &source)?;
     let mut reader = DocumentReader::default();
@@ -53,7 +53,11 @@ pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
             .collect();
         if !known.contains(&name.as_str()) {
             return Err(ImportError::Source {
-                diagnostics: vec![foreign_type(Place::file(input.name), written, &known)],
+                diagnostics: vec![foreign_type(
+                    DiagnosticSpan::file(input.name),
+                    written,
+                    &known,
+                )],
             });
         }
     }
@@ -201,9 +205,9 @@ fn own_parts(reader: &mut DocumentReader, object: &mut TrackedObject<'_>) -> Map
 }
 
 /// A reference with the default policy.
-fn reference(column: &str, target: &str) -> Option<Reference> {
+fn reference(column: &str, target: &str) -> Option<ForeignKey> {
     let (contract, field) = target.split_once('.')?;
-    Some(Reference {
+    Some(ForeignKey {
         column: column.to_owned(),
         contract: text::contract_name(contract, false),
         target: field.to_owned(),

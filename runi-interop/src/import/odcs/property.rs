@@ -5,7 +5,7 @@ use super::{PREFIX, check, own_parts, physical};
 use crate::document::{DocumentNode, DocumentReader, DocumentValue, TrackedObject};
 use crate::import;
 use crate::{parts, pattern, text};
-use runi_model::contract::{Classification, Contract, FORMATS, Field, Rule, ValueRange};
+use runi_model::contract::{Classification, Contract, ContractRule, FORMATS, Field, ValueRange};
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
 
@@ -146,7 +146,7 @@ fn options(
     reader: &mut DocumentReader,
     property: &mut TrackedObject<'_>,
     field: &mut Field,
-    rules: &mut Vec<Rule>,
+    rules: &mut Vec<ContractRule>,
 ) {
     let physical = property
         .node("physicalType")
@@ -250,7 +250,7 @@ fn bounds(
     reader: &mut DocumentReader,
     options: &mut TrackedObject<'_>,
     field: &mut Field,
-    rules: &mut Vec<Rule>,
+    rules: &mut Vec<ContractRule>,
 ) {
     let dates = !field.ty.is_numeric();
     let (min, max) = (
@@ -323,7 +323,7 @@ fn values(
     reader: &mut DocumentReader,
     property: &mut TrackedObject<'_>,
     field: &mut Field,
-    rules: &mut Vec<Rule>,
+    rules: &mut Vec<ContractRule>,
 ) {
     let mut values: Vec<String> = Vec::new();
     for mut entry in property.objects(reader, "enum") {
@@ -357,8 +357,8 @@ fn values(
     }
 }
 
-fn rule(sql: &str) -> Rule {
-    Rule {
+fn rule(sql: &str) -> ContractRule {
+    ContractRule {
         title: sql.to_owned(),
         sql: sql.to_owned(),
         on_fail: None,

@@ -10,9 +10,10 @@ mod files;
 
 use crate::error::ImportError;
 use crate::import::{
-    FieldType, Input, MAX_DEPTH, MAX_FIELDS, Options, check_schema_size, select_contracts,
+    FieldType, ImportInput, ImportOptions, MAX_DEPTH, MAX_FIELDS, check_schema_size,
+    select_contracts,
 };
-use crate::loss::{Imported, Loss};
+use crate::loss::{ConversionLoss, ImportedContracts};
 use crate::names::{self, UniqueNames};
 use crate::text;
 use files::{GIVEN, ProtoFileResolver};
@@ -21,7 +22,7 @@ use prost_reflect::{
     Value,
 };
 use protox::Compiler;
-use runi_model::contract::{Contract, Field, OnFail, Rule};
+use runi_model::contract::{Contract, ContractRule, Field, OnFail};
 use runi_model::diagnostics::nearest;
 use runi_model::sql::literal;
 use runi_model::types::{DataType, TimeUnit};
@@ -30,7 +31,7 @@ use std::collections::{BTreeSet, HashMap};
 const FORMAT: &str = "Protobuf";
 
 /// Imports the messages of a file. `--type` selects messages by their short or full names.
-pub(crate) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
+pub(crate) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     let text = super::text(FORMAT, input.bytes)?;
     check_schema_size(FORMAT, text.len())?;
     files::check_nesting(&text)?;
@@ -95,16 +96,16 @@ pub(crate) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
         );
     }
 
-    let imported = Imported {
+    let imported = ImportedContracts {
         contracts,
         losses: reader.losses,
-        ..Imported::default()
+        ..ImportedContracts::default()
     };
     // `select_messages` has already selected the types, including nested ones.
     select_contracts(
         FORMAT,
         imported,
-        &Options {
+        &ImportOptions {
             types: Vec::new(),
             ..input.options.clone()
         },
@@ -123,7 +124,7 @@ fn line(error: &protox::Error, text: &str) -> Option<u32> {
 /// Chooses the messages that become contracts.
 fn select_messages(
     file: &FileDescriptor,
-    Options { types, known, .. }: &Options,
+    ImportOptions { types, known, .. }: &ImportOptions,
 ) -> Result<Vec<MessageDescriptor>, ImportError> {
     let mut all = Vec::new();
     file.messages()
@@ -207,7 +208,7 @@ fn comments(file: &FileDescriptor) -> HashMap<Vec<i32>, String> {
 #[derive(Default)]
 struct ProtobufReader {
     comments: HashMap<Vec<i32>, String>,
-    losses: Vec<Loss>,
+    losses: Vec<ConversionLoss>,
     /// The full names of the enclosing messages, to detect recursion.
     open: Vec<String>,
     parts: usize,
@@ -215,7 +216,7 @@ struct ProtobufReader {
 
 impl ProtobufReader {
     fn add_loss(&mut self, at: &str, message: impl Into<String>) {
-        self.losses.push(Loss::new(at, message));
+        self.losses.push(ConversionLoss::new(at, message));
     }
 
     fn comment(&self, path: &[i32]) -> &str {
@@ -273,7 +274,7 @@ impl ProtobufReader {
                     .collect();
                 // The title has no names of fields, so that it stays the same when there is a new one.
                 let title = format!("at most one `{}`", choice.name());
-                contract.rules.push(Rule {
+                contract.rules.push(ContractRule {
                     title,
                     sql: format!("{} <= 1", sum.join(" + ")),
                     on_fail: None,

@@ -7,7 +7,7 @@ use super::range;
 use crate::import::code::{self, AnnotationKind, CodeAnnotation, KeywordValue};
 use proc_macro2::{Delimiter, Span, TokenStream, TokenTree};
 use runi_lang::syntax::write;
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::interop::{FOREIGN_VALUE, foreign_value};
 
 #[derive(Default)]
@@ -69,7 +69,7 @@ impl TypeAttributes {
                     Some(Ok(ty)) => out.into = Some(ty),
                     _ => problems.push(Diagnostic::new(
                         &FOREIGN_VALUE,
-                        Place::range(path, range(word.span)),
+                        DiagnosticSpan::range(path, range(word.span)),
                         "`#[serde(into = …)]` must contain the name of a type",
                     )),
                 },
@@ -188,7 +188,7 @@ fn case(path: &str, text: &str, span: Span, problems: &mut Vec<Diagnostic>) -> O
         .map(|(_, case)| *case);
     if found.is_none() {
         problems.push(foreign_value(
-            Place::range(path, range(span)),
+            DiagnosticSpan::range(path, range(span)),
             "value for `rename_all`",
             text,
             "",
@@ -247,7 +247,7 @@ fn attribute_items(
                 );
                 problems.push(Diagnostic::new(
                     &FOREIGN_VALUE,
-                    Place::range(path, range(invalid.span)),
+                    DiagnosticSpan::range(path, range(invalid.span)),
                     message,
                 ));
             }

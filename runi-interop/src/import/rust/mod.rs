@@ -8,16 +8,16 @@ mod case;
 mod items;
 mod types;
 
-use super::Input;
+use super::ImportInput;
 use super::code::{
     self, AnnotationKind, CodeAnnotation, DeclKind, LineEnds, SourceDeclarations, SourceType,
     StructMember, TypeDecl,
 };
-use crate::{ImportError, Imported};
+use crate::{ImportError, ImportedContracts};
 use attributes::{FieldAttributes, TypeAttributes};
 use items::RustTypeItem;
 use proc_macro2::{Span, TokenStream};
-use runi_model::diagnostic::{Diagnostic, Place, TextRange};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, TextRange};
 use runi_model::diagnostics::interop::FOREIGN_UNREADABLE;
 use runi_model::types::DataType;
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ const FORMAT: &str = "Rust";
 /// used takes memory.
 const STACK: usize = 256 << 20;
 
-pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
+pub(super) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     let gave_up = || ImportError::unreadable(FORMAT, "the parser failed", None);
     thread::scope(|scope| {
         let worker = thread::Builder::new()
@@ -44,7 +44,7 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     })
 }
 
-fn read(input: &Input<'_>) -> Result<Imported, ImportError> {
+fn read(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     let text = super::text(FORMAT, input.bytes)?;
     let tokens: TokenStream = text.parse().map_err(|error: proc_macro2::LexError| {
         unreadable(input.name, error.span(), "invalid Rust syntax")
@@ -80,7 +80,7 @@ fn read(input: &Input<'_>) -> Result<Imported, ImportError> {
 fn unreadable(path: &str, span: Span, message: impl Into<String>) -> ImportError {
     let diagnostic = Diagnostic::new(
         &FOREIGN_UNREADABLE,
-        Place::range(path, range(span)),
+        DiagnosticSpan::range(path, range(span)),
         message,
     );
     ImportError::Source {

@@ -2,41 +2,41 @@
 
 use super::value::NULL_WORDS;
 use crate::error::ImportError;
-use crate::import::Format;
+use crate::import::ImportFormat;
 use ::arrow::array::AsArray;
 use runi_connectors::file_connectors;
 use runi_formats::shapes::{detect_text, notation};
 use runi_formats::sheet::detect_sheet;
 use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::{self, CellRange, Csv, DateOrder, Location, Notation};
+use runi_model::ir::{self, CellRange, CsvDialect, DataLocation, DateOrder, ValueNotation};
 use std::path::Path;
 
 pub(super) struct DetectedFormat {
-    pub(super) location: Location,
+    pub(super) location: DataLocation,
     /// For each column, how its texts become those that the guess of types knows.
     pub(super) rewrites: Vec<Option<CellNormalizer>>,
     pub(super) remarks: Vec<String>,
 }
 
-pub(super) type CellNormalizer = fn(&Notation, &str) -> Option<String>;
+pub(super) type CellNormalizer = fn(&ValueNotation, &str) -> Option<String>;
 
 /// `path` is absolute.
 pub(super) fn detect(
-    format: Format,
+    format: ImportFormat,
     path: &Path,
     sheet: Option<&str>,
 ) -> Result<DetectedFormat, ImportError> {
     let mut found = DetectedFormat {
-        location: Location::new(path.to_string_lossy(), ir::Format::json()),
+        location: DataLocation::new(path.to_string_lossy(), ir::StorageFormat::json()),
         rewrites: Vec::new(),
         remarks: Vec::new(),
     };
 
     match format {
-        Format::Parquet => found.location.format = ir::Format::parquet(),
-        Format::Arrow => found.location.format = ir::Format::Arrow,
-        Format::Spreadsheet => {
+        ImportFormat::Parquet => found.location.format = ir::StorageFormat::parquet(),
+        ImportFormat::Arrow => found.location.format = ir::StorageFormat::Arrow,
+        ImportFormat::Spreadsheet => {
             let detected = detect_sheet(path, sheet)?;
             if !detected.others.is_empty() {
                 found.remarks.push(format!(
@@ -45,7 +45,7 @@ pub(super) fn detect(
                 ));
             }
             found.remarks.extend(detected.remarks);
-            found.location.format = ir::Format::Spreadsheet(detected.sheet);
+            found.location.format = ir::StorageFormat::Spreadsheet(detected.sheet);
             found.add_notation(path)?;
         }
         _ => {
@@ -54,7 +54,7 @@ pub(super) fn detect(
             if text.encoding == Some("windows-1252") {
                 found.remarks.push("the text is not UTF-8, and its bytes do not tell its code page; check its accented letters".to_owned());
             }
-            if format == Format::Json {
+            if format == ImportFormat::Json {
                 found.location.shape.root = root(&text.start, &found.location.path);
             } else {
                 // Excel takes the delimiter from such a line.
@@ -67,9 +67,9 @@ pub(super) fn detect(
                     .or_else(|| below_title(&text.start))
                     .unwrap_or_else(|| (0, delimiter(&text.start)));
                 found.location.shape.skip = skip;
-                found.location.format = ir::Format::Csv(Csv {
+                found.location.format = ir::StorageFormat::Csv(CsvDialect {
                     delimiter,
-                    ..Csv::default()
+                    ..CsvDialect::default()
                 });
                 found.add_notation(path)?;
             }
@@ -91,7 +91,7 @@ impl DetectedFormat {
         } else {
             columns.clone()
         };
-        let texts = |notation: &Notation| {
+        let texts = |notation: &ValueNotation| {
             if notation.decimal_comma {
                 &with_comma
             } else {
@@ -99,29 +99,32 @@ impl DetectedFormat {
             }
         };
 
-        let is_number = |notation: &Notation, text: &str| {
+        let is_number = |notation: &ValueNotation, text: &str| {
             notation::number(notation, text).is_some_and(|text| text.parse::<f64>().is_ok())
         };
         let is_date =
-            |notation: &Notation, text: &str| notation::timestamp(notation, text).is_some();
-        let fits =
-            |reads: &dyn Fn(&Notation, &str) -> bool, notation: &Notation, column: &[String]| {
-                !column.is_empty() && column.iter().all(|text| reads(notation, text))
-            };
+            |notation: &ValueNotation, text: &str| notation::timestamp(notation, text).is_some();
+        let fits = |reads: &dyn Fn(&ValueNotation, &str) -> bool,
+                    notation: &ValueNotation,
+                    column: &[String]| {
+            !column.is_empty() && column.iter().all(|text| reads(notation, text))
+        };
         // `1,234` fits both notations, so it proves neither.
-        let proves = |reads: &dyn Fn(&Notation, &str) -> bool, one: &Notation, other: &Notation| {
+        let proves = |reads: &dyn Fn(&ValueNotation, &str) -> bool,
+                      one: &ValueNotation,
+                      other: &ValueNotation| {
             texts(one)
                 .iter()
                 .zip(texts(other))
                 .any(|(own, others)| fits(reads, one, own) && !fits(reads, other, others))
         };
 
-        let [comma, point] = [(true, '.'), (false, ',')].map(|(decimal_comma, c)| Notation {
+        let [comma, point] = [(true, '.'), (false, ',')].map(|(decimal_comma, c)| ValueNotation {
             decimal_comma,
             thousands: Some(c),
             ..plain.clone()
         });
-        let [dmy, mdy] = [DateOrder::Dmy, DateOrder::Mdy].map(|order| Notation {
+        let [dmy, mdy] = [DateOrder::Dmy, DateOrder::Mdy].map(|order| ValueNotation {
             date_order: Some(order),
             ..plain.clone()
         });
@@ -134,7 +137,7 @@ impl DetectedFormat {
             (false, true) => point,
             _ => plain.clone(),
         };
-        let bare = Notation {
+        let bare = ValueNotation {
             thousands: None,
             ..found.clone()
         };
@@ -179,7 +182,7 @@ impl DetectedFormat {
 }
 
 /// The cells of each column in the first batch of rows, without those that may mean null.
-fn first_texts(location: &Location, path: &Path) -> Result<Vec<Vec<String>>, ImportError> {
+fn first_texts(location: &DataLocation, path: &Path) -> Result<Vec<Vec<String>>, ImportError> {
     let root = path.parent().unwrap_or(path);
     let spec = SourceSpec::of("sample", location, None, root);
 
@@ -213,7 +216,7 @@ fn first_texts(location: &Location, path: &Path) -> Result<Vec<Vec<String>>, Imp
 }
 
 /// A timestamp with all of its parts. People leave the seconds out, and a sheet has no time at midnight.
-fn whole_timestamp(notation: &Notation, text: &str) -> Option<String> {
+fn whole_timestamp(notation: &ValueNotation, text: &str) -> Option<String> {
     let text = notation::timestamp(notation, text)?;
     let rest = "2026-01-01T00:00:00".get(text.len()..).unwrap_or_default();
     Some(text + rest)
@@ -344,16 +347,16 @@ fn root(text: &[u8], path: &str) -> Option<Vec<String>> {
 }
 
 /// The arguments of a source for what was detected, such as `delimiter=";"`.
-pub(super) fn arguments(location: &Location) -> Vec<String> {
+pub(super) fn arguments(location: &DataLocation) -> Vec<String> {
     let (shape, mut all) = (&location.shape, Vec::new());
     let mut text =
         |name: &str, value: &str| all.push(format!("{name}={}", serde_json::Value::from(value)));
 
     match &location.format {
-        ir::Format::Csv(csv) if csv.delimiter != b',' => {
+        ir::StorageFormat::Csv(csv) if csv.delimiter != b',' => {
             text("delimiter", &char::from(csv.delimiter).to_string())
         }
-        ir::Format::Spreadsheet(sheet) => {
+        ir::StorageFormat::Spreadsheet(sheet) => {
             sheet.name.iter().for_each(|name| text("sheet", name));
             Some(sheet.range)
                 .iter()
@@ -400,7 +403,7 @@ pub(super) fn arguments(location: &Location) -> Vec<String> {
     all.extend(order.map(|(name, _)| format!("date_order={name}")));
     all.extend((shape.skip > 0).then(|| format!("skip={}", shape.skip)));
 
-    if let ir::Format::Spreadsheet(sheet) = &location.format {
+    if let ir::StorageFormat::Spreadsheet(sheet) = &location.format {
         all.extend((sheet.header != 1).then(|| format!("header={}", sheet.header)));
     }
     all

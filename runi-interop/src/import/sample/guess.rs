@@ -1,8 +1,8 @@
 //! Guesses a contract from the statistics of a sample.
 
 use super::{SampleStatistics, SampledColumn, json, value};
-use crate::import::{Input, Options, key};
-use crate::loss::{ImportNote, Imported};
+use crate::import::{ImportInput, ImportOptions, key};
+use crate::loss::{ImportNote, ImportedContracts};
 use runi_model::contract::{Contract, Field};
 use runi_model::text::quoted;
 use runi_model::types::DataType;
@@ -20,7 +20,11 @@ const MIN_ENUM_ROWS: u64 = 200;
 const MAX_KEY_LENGTH: usize = 64;
 
 /// Guesses the contract of a sample.
-pub(super) fn guess(mut sample: SampleStatistics, name: &str, input: &Input<'_>) -> Imported {
+pub(super) fn guess(
+    mut sample: SampleStatistics,
+    name: &str,
+    input: &ImportInput<'_>,
+) -> ImportedContracts {
     let mut contract = sample
         .declared
         .take()
@@ -69,7 +73,7 @@ pub(super) fn guess(mut sample: SampleStatistics, name: &str, input: &Input<'_>)
             .extend(column.map(|name| key(vec![(*name).to_owned()], true)));
     }
 
-    Imported {
+    ImportedContracts {
         contracts: vec![contract],
         losses: sample.losses,
         notes,
@@ -143,7 +147,7 @@ fn guess_field(
     column: &SampledColumn,
     declared: Option<&Field>,
     nulls: &[String],
-    options: &Options,
+    options: &ImportOptions,
 ) -> GuessedField {
     let profile = &column.profile;
     let values = if column.declared.is_some() || sample.is_json {

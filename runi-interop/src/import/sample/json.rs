@@ -4,9 +4,9 @@ use super::shape::JsonShape;
 use super::{SampleStatistics, SampledColumn, limit_memory};
 use crate::error::ImportError;
 use crate::import::MAX_FIELDS;
-use runi_formats::text::converted;
+use runi_formats::text::open_converted;
 use runi_io::StorageError;
-use runi_model::ir::Shape as FileShape;
+use runi_model::ir::FileOptions as FileShape;
 use runi_model::types::DataType;
 use serde_json::Value;
 use std::collections::HashMap;
@@ -36,7 +36,7 @@ pub(super) fn read(
     shape: &FileShape,
     limit: u64,
 ) -> Result<SampleStatistics, ImportError> {
-    let mut lines = BufReader::with_capacity(1 << 20, converted(path, shape)?);
+    let mut lines = BufReader::with_capacity(1 << 20, open_converted(path, shape)?);
     let mut sample = SampleStatistics {
         is_json: true,
         ..SampleStatistics::default()

@@ -12,8 +12,8 @@ mod shape;
 mod value;
 
 use crate::error::ImportError;
-use crate::import::{Format, Input, MAX_FIELDS, arrow, select_contracts};
-use crate::loss::{Imported, Loss};
+use crate::import::{ImportFormat, ImportInput, MAX_FIELDS, arrow, select_contracts};
+use crate::loss::{ConversionLoss, ImportedContracts};
 use crate::names;
 use ::arrow::array::{Array, ArrayRef, AsArray};
 use ::arrow::util::display::{ArrayFormatter, FormatOptions};
@@ -21,10 +21,10 @@ use detect::{CellNormalizer, DetectedFormat};
 use profile::ValueProfile;
 use runi_connectors::file_connectors;
 use runi_io::StorageError;
-use runi_io::source::{Decoded, ReadOptions, SourceSpec};
+use runi_io::source::{DecodedBatch, ReadOptions, SourceSpec};
 use runi_io::types::from_arrow;
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
-use runi_model::ir::Notation;
+use runi_model::ir::ValueNotation;
 use runi_model::types::DataType;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -53,13 +53,16 @@ struct SampleStatistics {
     is_json: bool,
     /// The contract from the schema of the file, if it has one.
     declared: Option<Contract>,
-    losses: Vec<Loss>,
+    losses: Vec<ConversionLoss>,
     /// Remarks about the file, for the notes of the import.
     remarks: Vec<String>,
 }
 
 /// Reads rows and guesses a contract.
-pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, ImportError> {
+pub(super) fn import(
+    format: ImportFormat,
+    input: &ImportInput<'_>,
+) -> Result<ImportedContracts, ImportError> {
     let Some(path) = input.path else {
         return Err(ImportError::unreadable(
             format.name(),
@@ -74,7 +77,7 @@ pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, Impo
         .map_err(StorageError::io("read", path))?;
     let detected = detect::detect(format, &full, input.options.sheet.as_deref())?;
     let mut sample = match format {
-        Format::Json => json::read(path, &detected.location.shape, limit)?,
+        ImportFormat::Json => json::read(path, &detected.location.shape, limit)?,
         _ => read_with_engine(format, &full, &detected, limit)?,
     };
 
@@ -94,7 +97,7 @@ pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, Impo
         .unwrap_or("sample");
     select_contracts(
         format.name(),
-        Imported {
+        ImportedContracts {
             arguments,
             ..guess::guess(sample, &names::contract_name(stem), input)
         },
@@ -104,13 +107,13 @@ pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, Impo
 
 /// Reads a sample with the readers of the engine.
 fn read_with_engine(
-    format: Format,
+    format: ImportFormat,
     full: &Path,
     detected: &DetectedFormat,
     limit: u64,
 ) -> Result<SampleStatistics, ImportError> {
     let (mut sample, location) = (SampleStatistics::default(), &detected.location);
-    let has_schema = matches!(format, Format::Parquet | Format::Arrow);
+    let has_schema = matches!(format, ImportFormat::Parquet | ImportFormat::Arrow);
     if has_schema {
         let (declared, losses) = arrow::read_schema(format, full)?;
         sample.declared = Some(declared);
@@ -152,7 +155,7 @@ fn read_with_engine(
 
     let reader = source.reader;
     'read: while let Some(mut piece) = reader.next()? {
-        while let Some(Decoded {
+        while let Some(DecodedBatch {
             rows, malformed, ..
         }) = piece.next_batch()?
         {
@@ -222,7 +225,7 @@ fn add_values(
     column: &mut SampledColumn,
     array: &ArrayRef,
     rewrite: Option<CellNormalizer>,
-    notation: &Notation,
+    notation: &ValueNotation,
 ) -> Result<(), ImportError> {
     column.present += (array.len() - array.logical_null_count()) as u64;
     let has_no_profile = matches!(
@@ -254,7 +257,7 @@ fn add_values(
 
     let options = FormatOptions::default();
     let values = ArrayFormatter::try_new(array.as_ref(), &options)
-        .map_err(StorageError::engine("reading a sample"))?;
+        .map_err(StorageError::context("reading a sample"))?;
     let mut text = String::new();
     for row in 0..array.len() {
         if array.is_valid(row) {

@@ -2,8 +2,8 @@
 
 use super::find_column;
 use crate::import::bound::BoundKind;
-use runi_model::contract::{Contract, Rule, ValueRange};
-use runi_model::sql::{Bindings, SqlEngine as _};
+use runi_model::contract::{Contract, ContractRule, ValueRange};
+use runi_model::sql::{SqlBindings, SqlEngine as _};
 use runi_model::types::DataType;
 use sqlparser::ast::{
     BinaryOperator, DataType as SqlType, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
@@ -52,9 +52,9 @@ pub(super) fn add_check(
     let sql = expr.to_string();
     let title = title.unwrap_or_else(|| sql.clone());
     let engine = runi_sql::DataFusionEngine::shared();
-    match engine.expr(&sql, &contract.schema(), &Bindings::default()) {
+    match engine.expr(&sql, &contract.schema(), &SqlBindings::default()) {
         Ok(typed) if matches!(typed.ty, DataType::Boolean | DataType::Null) => {
-            contract.rules.push(Rule {
+            contract.rules.push(ContractRule {
                 title: crate::text::one_line(&title),
                 sql: crate::text::one_line(&sql),
                 on_fail: None,

@@ -2,7 +2,7 @@
 
 use super::{SqlReader, check, find_column};
 use crate::import::key;
-use runi_model::contract::{Contract, Reference};
+use runi_model::contract::{Contract, ForeignKey};
 use sqlparser::ast::{Expr, ForeignKeyConstraint, Ident, IndexColumn, TableConstraint};
 
 impl SqlReader {
@@ -90,7 +90,7 @@ impl SqlReader {
         match (columns, referred.as_slice()) {
             ([column], [target]) => {
                 let column = find_column(contract, &column.value).unwrap_or_else(|| column.value.clone());
-                contract.references.push(Reference { column, contract: other, target: target.clone(), on_fail: None });
+                contract.references.push(ForeignKey { column, contract: other, target: target.clone(), on_fail: None });
             }
             (_, []) => {
                 self.add_loss(at, format!("the reference to `{other}` is dropped: it names no column, and the key of the table is unknown"))

@@ -12,8 +12,8 @@ mod tokens;
 mod types;
 
 use crate::error::ImportError;
-use crate::import::{Input, MAX_FIELDS, check_schema_size, select_contracts};
-use crate::loss::{Imported, Loss};
+use crate::import::{ImportInput, MAX_FIELDS, check_schema_size, select_contracts};
+use crate::loss::{ConversionLoss, ImportedContracts};
 use crate::names::{UniqueNames, contract_name};
 use crate::sql::DdlDialect;
 use crate::text;
@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, HashMap};
 
 const FORMAT: &str = "SQL";
 
-pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
+pub(super) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     let text = super::text(FORMAT, input.bytes)?;
     let dialect = match input.options.dialect.as_deref() {
         Some(name) => DdlDialect::parse(Some(name))
@@ -49,7 +49,7 @@ pub(crate) fn import_text(
     text: &str,
     dialect: DdlDialect,
     given: BTreeMap<TableName, String>,
-) -> Result<Imported, ImportError> {
+) -> Result<ImportedContracts, ImportError> {
     check_schema_size(FORMAT, text.len())?;
     let mut reader = SqlReader {
         types: types::SqlTypeMapper {
@@ -111,10 +111,10 @@ pub(crate) fn import_text(
             ImportError::nothing(FORMAT, "the source has no `create table` statement")
         }));
     }
-    Ok(Imported {
+    Ok(ImportedContracts {
         contracts: reader.contracts,
         losses: reader.losses,
-        ..Imported::default()
+        ..ImportedContracts::default()
     })
 }
 
@@ -156,7 +156,7 @@ struct SqlReader {
     contracts: Vec<Contract>,
     /// The names of tables, in lower case and with their schemas, and the indexes of their contracts.
     tables: Vec<(Vec<String>, usize)>,
-    losses: Vec<Loss>,
+    losses: Vec<ConversionLoss>,
     given: BTreeMap<TableName, String>,
     names: UniqueNames,
     /// References as contract, constraint and columns. They are resolved once all keys are known.
@@ -165,7 +165,7 @@ struct SqlReader {
 
 impl SqlReader {
     fn add_loss(&mut self, at: &str, message: impl Into<String>) {
-        self.losses.push(Loss::new(at, message));
+        self.losses.push(ConversionLoss::new(at, message));
     }
 
     /// The name for the contract of a table, which need not be in the source.

@@ -4,7 +4,7 @@ use super::tokens::tokens;
 use super::{FORMAT, maps};
 use crate::error::ImportError;
 use crate::import::MAX_DEPTH;
-use crate::loss::Loss;
+use crate::loss::ConversionLoss;
 use crate::sql::DdlDialect;
 use sqlparser::ast::Statement;
 use sqlparser::keywords::Keyword;
@@ -23,7 +23,7 @@ const LONGEST_CHAIN: usize = 1_000;
 pub(super) fn statements(
     text: &str,
     dialect: DdlDialect,
-    losses: &mut Vec<Loss>,
+    losses: &mut Vec<ConversionLoss>,
 ) -> Result<(Vec<Statement>, Option<ImportError>), ImportError> {
     let (tokens, mut unreadable_table) = tokens(text, dialect.grammar(), losses);
     if deepest_nesting(&tokens) > MAX_DEPTH {
@@ -66,7 +66,7 @@ pub(super) fn statements(
             if table {
                 return Err(ImportError::too_large(FORMAT, message));
             }
-            losses.push(Loss {
+            losses.push(ConversionLoss {
                 at: head.get(..2).unwrap_or_default().join(" "),
                 message: format!("{message}; it is left out"),
                 line,
@@ -104,7 +104,7 @@ pub(super) fn statements(
         };
 
         if table {
-            losses.push(Loss {
+            losses.push(ConversionLoss {
                 at: table_name,
                 message: format!("the table is left out: {problem}"),
                 line,
@@ -112,7 +112,7 @@ pub(super) fn statements(
             unreadable_table.get_or_insert_with(|| ImportError::unreadable(FORMAT, problem, line));
         } else {
             let message = "the statement is ignored: it cannot be parsed".to_owned();
-            losses.push(Loss {
+            losses.push(ConversionLoss {
                 at: head.get(..2).unwrap_or_default().join(" "),
                 message,
                 line,

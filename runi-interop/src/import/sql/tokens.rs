@@ -2,7 +2,7 @@
 
 use super::FORMAT;
 use crate::error::ImportError;
-use crate::loss::Loss;
+use crate::loss::ConversionLoss;
 use sqlparser::dialect::Dialect as Grammar;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use std::borrow::Cow;
@@ -15,7 +15,7 @@ const MAX_ERRORS: usize = 100;
 pub(super) fn tokens(
     text: &str,
     grammar: &dyn Grammar,
-    losses: &mut Vec<Loss>,
+    losses: &mut Vec<ConversionLoss>,
 ) -> (Vec<TokenWithSpan>, Option<ImportError>) {
     let text = without_client_input(text);
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
@@ -48,7 +48,7 @@ pub(super) fn tokens(
                 .unwrap_or(usize::MAX)
                 .saturating_sub(1);
         let line = u32::try_from(failed + 1).ok();
-        losses.push(Loss {
+        losses.push(ConversionLoss {
             at: "the source".to_owned(),
             message: format!("a statement is ignored: {}", error.message),
             line,

@@ -1,13 +1,13 @@
 //! Go structs.
 
 use crate::code::support::{problems, read, shown};
-use runi_interop::import::{Format, Input, Options, import};
+use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
 use std::fs;
 
 const MODELS: &str = include_str!("../sources/models.go");
 
 fn go(text: &str) -> String {
-    shown(Format::Go, &format!("package p\n\n{text}"))
+    shown(ImportFormat::Go, &format!("package p\n\n{text}"))
 }
 
 /// One struct with these fields.
@@ -17,13 +17,13 @@ fn fields(lines: &str) -> String {
 
 #[test]
 fn a_file_with_every_tag() {
-    test_support::assert_snapshot!(shown(Format::Go, MODELS));
+    test_support::assert_snapshot!(shown(ImportFormat::Go, MODELS));
 }
 
 #[test]
 fn a_type_is_chosen_by_its_name() {
     let names = |types: &[&str]| -> Vec<String> {
-        read(Format::Go, MODELS, types)
+        read(ImportFormat::Go, MODELS, types)
             .unwrap()
             .contracts
             .into_iter()
@@ -32,7 +32,7 @@ fn a_type_is_chosen_by_its_name() {
     };
     assert_eq!(names(&["Line"]), ["Line"]);
     assert_eq!(names(&["Shipment", "Address"]), ["Shipment", "Address"]);
-    let error = read(Format::Go, MODELS, &["Ordre", "Helper"]).unwrap_err();
+    let error = read(ImportFormat::Go, MODELS, &["Ordre", "Helper"]).unwrap_err();
     test_support::assert_snapshot!(problems(MODELS, &error));
 }
 
@@ -82,7 +82,7 @@ fn syntax_errors_have_a_position() {
         [
             go("type T struct { A string `json:\"a\" }\n"),
             go("type struct { }"),
-            shown(Format::Go, "<html>"),
+            shown(ImportFormat::Go, "<html>"),
             go("func f() {}\n")
         ]
         .join("\n")
@@ -151,14 +151,14 @@ fn types_in_other_files_of_the_package_are_found() {
     write("other.go", "package other\ntype Odd bool\n");
     write("broken.go", "package shop\ntype Broken struct {\n");
     let path = dir.path().join("order.go");
-    let options = Options::default();
-    let input = Input {
+    let options = ImportOptions::default();
+    let input = ImportInput {
         name: "order.go",
         bytes: &fs::read(&path).unwrap(),
         path: Some(&path),
         options: &options,
     };
-    let imported = import(Format::Go, &input).unwrap();
+    let imported = import(ImportFormat::Go, &input).unwrap();
     assert_eq!(imported.contracts.len(), 1);
     let losses: Vec<&str> = imported
         .losses

@@ -3,15 +3,15 @@
 use crate::code::support::{read, shown};
 use proptest::prelude::*;
 use runi_interop::ImportError;
-use runi_interop::import::{Format, Input, Options, import};
+use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
 
-const LANGUAGES: &[Format] = &[
+const LANGUAGES: &[ImportFormat] = &[
     #[cfg(feature = "import-go")]
-    Format::Go,
-    Format::Rust,
+    ImportFormat::Go,
+    ImportFormat::Rust,
 ];
 
-fn code(format: Format, text: &str) -> String {
+fn code(format: ImportFormat, text: &str) -> String {
     read(format, text, &[]).map_or_else(
         |error| error.code().to_owned(),
         |imported| imported.contracts.len().to_string(),
@@ -47,7 +47,7 @@ fn deep_types_do_not_overflow_the_stack() {
             ),
         ];
         for text in go {
-            let _ = shown(Format::Go, &text);
+            let _ = shown(ImportFormat::Go, &text);
         }
         let rust = [
             format!("struct T {{ a: {} }}", deep("Vec<", "u16", ">", n)),
@@ -73,12 +73,12 @@ fn deep_types_do_not_overflow_the_stack() {
             ),
         ];
         for text in rust {
-            let _ = shown(Format::Rust, &text);
+            let _ = shown(ImportFormat::Rust, &text);
         }
     }
     assert_eq!(
         code(
-            Format::Rust,
+            ImportFormat::Rust,
             &format!(
                 "struct T {{ a: {}u16{} }}",
                 "Vec<".repeat(5_000),
@@ -104,22 +104,22 @@ fn exponential_types_are_rejected() {
     go.push_str("type T60 struct { X int }\n");
     rust.push_str("struct T60 { x: u8 }\n");
     if cfg!(feature = "import-go") {
-        assert_eq!(code(Format::Go, &go), "E1002");
+        assert_eq!(code(ImportFormat::Go, &go), "E1002");
     }
-    assert_eq!(code(Format::Rust, &rust), "E1002");
+    assert_eq!(code(ImportFormat::Rust, &rust), "E1002");
     let anonymous = format!(
         "package p\ntype T {}int{}\n",
         "struct { A, B, C ".repeat(25),
         " }".repeat(25)
     );
     if cfg!(feature = "import-go") {
-        assert_eq!(code(Format::Go, &anonymous), "E1002");
+        assert_eq!(code(ImportFormat::Go, &anonymous), "E1002");
     }
 }
 
 #[test]
 fn binary_and_large_files_are_rejected() {
-    let options = Options::default();
+    let options = ImportOptions::default();
     for &format in LANGUAGES {
         for (bytes, code) in [
             (&b"\x7fELF\0\0"[..], "E1001"),
@@ -129,7 +129,7 @@ fn binary_and_large_files_are_rejected() {
         ] {
             let error = import(
                 format,
-                &Input {
+                &ImportInput {
                     name: "x",
                     bytes,
                     path: None,
@@ -149,13 +149,13 @@ fn large_files_are_read() {
         "func f() { x := map[string]int{\"a\": 1}; _ = x }\n".repeat(40_000)
     );
     if cfg!(feature = "import-go") {
-        assert_eq!(code(Format::Go, &go), "1");
+        assert_eq!(code(ImportFormat::Go, &go), "1");
     }
     let rust = format!(
         "struct T {{ a: u8 }}\n{}",
         "fn f() { let x = [1, 2, 3]; g(&x, || 1); }\n".repeat(40_000)
     );
-    assert_eq!(code(Format::Rust, &rust), "1");
+    assert_eq!(code(ImportFormat::Rust, &rust), "1");
 }
 
 const PIECES: &[&str] = &[
@@ -224,7 +224,7 @@ proptest! {
                 Ok(imported) => prop_assert!(runi_lang::syntax::write::file(&imported.contracts).is_ok() || imported.contracts.len() > 1),
                 Err(ImportError::Source { diagnostics }) => {
                     for problem in diagnostics {
-                        let range = problem.place.text_range().unwrap();
+                        let range = problem.span.text_range().unwrap();
                         prop_assert!(usize::from(range.end()) <= text.len(), "{problem:?}");
                     }
                 }

@@ -1,12 +1,12 @@
 //! Rust structs.
 
 use crate::code::support::{problems, read, shown};
-use runi_interop::import::Format;
+use runi_interop::import::ImportFormat;
 
 const MODELS: &str = include_str!("../sources/models.rs");
 
 fn rust(text: &str) -> String {
-    shown(Format::Rust, text)
+    shown(ImportFormat::Rust, text)
 }
 
 /// One struct with these fields.
@@ -22,7 +22,7 @@ fn a_file_with_every_attribute() {
 #[test]
 fn a_type_is_chosen_by_its_name() {
     let names = |types: &[&str]| -> Vec<String> {
-        read(Format::Rust, MODELS, types)
+        read(ImportFormat::Rust, MODELS, types)
             .unwrap()
             .contracts
             .into_iter()
@@ -36,7 +36,7 @@ fn a_type_is_chosen_by_its_name() {
     );
     test_support::assert_snapshot!(problems(
         MODELS,
-        &read(Format::Rust, MODELS, &["Lines", "Page"]).unwrap_err()
+        &read(ImportFormat::Rust, MODELS, &["Lines", "Page"]).unwrap_err()
     ));
 }
 

@@ -1,18 +1,22 @@
 //! Imports source code, and formats the result as text.
 
-use runi_interop::import::{Format, Input, Options, import};
-use runi_interop::{ImportError, Imported};
+use runi_interop::import::{ImportFormat, ImportInput, ImportOptions, import};
+use runi_interop::{ImportError, ImportedContracts};
 use runi_lang::syntax::write;
 use std::fmt::Write as _;
 
-pub(crate) fn read(format: Format, text: &str, types: &[&str]) -> Result<Imported, ImportError> {
-    let options = Options {
+pub(crate) fn read(
+    format: ImportFormat,
+    text: &str,
+    types: &[&str],
+) -> Result<ImportedContracts, ImportError> {
+    let options = ImportOptions {
         types: types.iter().map(|name| (*name).to_owned()).collect(),
-        ..Options::default()
+        ..ImportOptions::default()
     };
     import(
         format,
-        &Input {
+        &ImportInput {
             name: "source",
             bytes: text.as_bytes(),
             path: None,
@@ -22,7 +26,7 @@ pub(crate) fn read(format: Format, text: &str, types: &[&str]) -> Result<Importe
 }
 
 /// The contracts and the losses as text, or the problems.
-pub(crate) fn shown(format: Format, text: &str) -> String {
+pub(crate) fn shown(format: ImportFormat, text: &str) -> String {
     match read(format, text, &[]) {
         Ok(imported) => {
             let mut out = write::file(&imported.contracts).unwrap();
@@ -52,7 +56,7 @@ pub(crate) fn problems(text: &str, error: &ImportError) -> String {
     let mut out = String::new();
     for problem in diagnostics {
         let at = problem
-            .place
+            .span
             .text_range()
             .and_then(|range| text.get(usize::from(range.start())..usize::from(range.end())));
         let _ = writeln!(

@@ -7,7 +7,7 @@ use arrow::datatypes::{DataType, Field, Schema};
 use arrow::ipc::reader::FileReader;
 use arrow::ipc::writer::FileWriter;
 use proptest::prelude::*;
-use runi_interop::import::{Format, Input, Options};
+use runi_interop::import::{ImportFormat, ImportInput, ImportOptions};
 use runi_interop::{export, import};
 use std::io::Cursor;
 use std::sync::Arc;
@@ -36,13 +36,13 @@ Contract: Customer
 
 #[test]
 fn a_contract_becomes_a_schema() {
-    let exported = write(export::Format::Arrow, &contracts(CUSTOMER));
+    let exported = write(export::ExportFormat::Arrow, &contracts(CUSTOMER));
     test_support::assert_snapshot!("arrow_schema", one(&exported));
 }
 
 #[test]
 fn a_contract_becomes_a_page() {
-    let exported = write(export::Format::Markdown, &contracts(CUSTOMER));
+    let exported = write(export::ExportFormat::Markdown, &contracts(CUSTOMER));
     test_support::assert_snapshot!("markdown_page", one(&exported));
 }
 
@@ -100,10 +100,10 @@ fn parquet_keeps_the_whole_contract() {
     let mut writer = parquet::arrow::ArrowWriter::try_new(file, Arc::clone(&schema), None).unwrap();
     writer.write(&RecordBatch::new_empty(schema)).unwrap();
     writer.close().unwrap();
-    let options = Options::default();
+    let options = ImportOptions::default();
     let imported = import::import(
-        Format::Parquet,
-        &Input {
+        ImportFormat::Parquet,
+        &ImportInput {
             name: "rows.parquet",
             bytes: b"",
             path: Some(&path),
@@ -132,7 +132,7 @@ proptest! {
 
     #[test]
     fn every_field_is_one_row_of_the_page(contract in any_contract()) {
-        let exported = write(export::Format::Markdown, std::slice::from_ref(&contract));
+        let exported = write(export::ExportFormat::Markdown, std::slice::from_ref(&contract));
         let rows = one(&exported).lines().filter(|line| line.starts_with("| `")).count();
         prop_assert_eq!(rows, contract.fields.len());
     }

@@ -7,7 +7,7 @@ use crate::formats::support::{
 use apache_avro::Schema;
 use proptest::prelude::*;
 use runi_interop::export;
-use runi_interop::import::Format;
+use runi_interop::import::ImportFormat;
 
 const TRADE: &str = r#"
 Contract: Trade
@@ -33,7 +33,7 @@ Contract: Trade
 
 #[test]
 fn exported_schemas_are_valid() {
-    let exported = write(export::Format::Avro, &contracts(TRADE));
+    let exported = write(export::ExportFormat::Avro, &contracts(TRADE));
     test_support::assert_snapshot!("avro_schema", one(&exported));
     // `uint64` becomes a decimal, whose default would be bytes in Avro.
     assert_eq!(
@@ -69,7 +69,7 @@ fn losses_are_reported() {
         {"name": "who", "type": {"type": "record", "name": "Person", "fields": [
            {"name": "name", "type": "string", "doc": "Full"}, {"name": "age", "type": ["null", "int"], "default": null}]}}
       ]}"#;
-    let imported = read(Format::Avro, schema.as_bytes()).unwrap();
+    let imported = read(ImportFormat::Avro, schema.as_bytes()).unwrap();
     test_support::assert_snapshot!(
         "avro_import",
         format!("{}\n{}", text(&imported.contracts), shown(&imported.losses))
@@ -95,8 +95,8 @@ fn fields_with_a_default_can_be_added() {
         {"name": "who", "type": {"type": "record", "name": "Who", "fields": [{"name": "n", "type": "string"}, {"name": "d", "type": {"type": "int", "logicalType": "date"}}]},
          "default": {"n": "x", "d": 1}}"#;
     let (old, new) = (
-        read(Format::Avro, schema("").as_bytes()).unwrap(),
-        read(Format::Avro, schema(more).as_bytes()).unwrap(),
+        read(ImportFormat::Avro, schema("").as_bytes()).unwrap(),
+        read(ImportFormat::Avro, schema(more).as_bytes()).unwrap(),
     );
     let defaults: Vec<&str> = new.contracts[0].fields[1..]
         .iter()
@@ -131,8 +131,8 @@ fn fields_with_a_default_can_be_added() {
         "{changes:?}"
     );
     // The default of an empty list or map is exported as one of Avro, others as `runi:default`.
-    let exported = write(export::Format::Avro, &new.contracts);
-    let back = read(Format::Avro, one(&exported).as_bytes()).unwrap();
+    let exported = write(export::ExportFormat::Avro, &new.contracts);
+    let back = read(ImportFormat::Avro, one(&exported).as_bytes()).unwrap();
     assert_eq!(
         differences(&new.contracts[0], &back.contracts[0]),
         Vec::<String>::new()
@@ -158,7 +158,7 @@ fn fields_with_a_default_can_be_added() {
 #[test]
 fn contradicting_attributes_are_ignored() {
     let schema = r#"{"type": "record", "name": "T", "fields": [{"name": "a", "type": "string", "runi:type": "int8", "runi:range": 7, "runi:pii": "email"}]}"#;
-    let imported = read(Format::Avro, schema.as_bytes()).unwrap();
+    let imported = read(ImportFormat::Avro, schema.as_bytes()).unwrap();
     let field = &imported.contracts[0].fields[0];
     assert_eq!(
         (field.ty.to_string(), field.sensitivity.pii.as_deref()),
@@ -195,7 +195,7 @@ fn invalid_schemas_have_a_code() {
         (bomb.as_bytes(), "E1002"),
     ];
     for (bytes, code) in cases {
-        let error = read(Format::Avro, bytes).unwrap_err();
+        let error = read(ImportFormat::Avro, bytes).unwrap_err();
         assert_eq!(error.code(), code, "{error}");
     }
 }
@@ -205,16 +205,16 @@ proptest! {
 
     #[test]
     fn contracts_survive_a_round_trip(contract in any_contract()) {
-        let exported = write(export::Format::Avro, std::slice::from_ref(&contract));
+        let exported = write(export::ExportFormat::Avro, std::slice::from_ref(&contract));
         prop_assert!(Schema::parse_str(one(&exported)).is_ok(), "{}", one(&exported));
-        let back = read(Format::Avro, one(&exported).as_bytes()).unwrap();
+        let back = read(ImportFormat::Avro, one(&exported).as_bytes()).unwrap();
         prop_assert_eq!(differences(&contract, &back.contracts[0]), Vec::<String>::new(), "{}", one(&exported));
         assert_losses(&contract, &back.contracts[0], &exported.losses);
     }
 
     #[test]
     fn random_text_never_panics(text in ".{0,200}") {
-        let _ = read(Format::Avro, text.as_bytes());
+        let _ = read(ImportFormat::Avro, text.as_bytes());
     }
 }
 
@@ -225,7 +225,7 @@ fn the_types_of_a_protocol_are_read() {
         {"type": "record", "name": "Message", "fields": [{"name": "to", "type": "string"}, {"name": "kind", "type": "Kind"}]},
         {"type": "error", "name": "Curse", "fields": [{"name": "about", "type": "org.example.Message"}]}],
         "messages": {"send": {"request": [{"name": "message", "type": "Message"}], "response": "string", "errors": ["Curse"]}}}"#;
-    let read = read(Format::Avro, protocol.as_bytes()).unwrap();
+    let read = read(ImportFormat::Avro, protocol.as_bytes()).unwrap();
     let made: Vec<(&str, usize)> = read
         .contracts
         .iter()

@@ -6,7 +6,7 @@ use crate::formats::support::{
 };
 use proptest::prelude::*;
 use runi_interop::export;
-use runi_interop::import::{self, Format, Input, Options};
+use runi_interop::import::{self, ImportFormat, ImportInput, ImportOptions};
 
 #[test]
 fn a_contract_becomes_a_message() {
@@ -31,7 +31,7 @@ Contract: Trade
   @reserved(legacy_id)
 "#,
     );
-    let exported = write(export::Format::Protobuf, &shop);
+    let exported = write(export::ExportFormat::Protobuf, &shop);
     test_support::assert_snapshot!(
         "protobuf_text",
         format!(
@@ -80,28 +80,28 @@ service Orders { rpc Get(Card) returns (Order); }
 
 #[test]
 fn losses_are_reported() {
-    let imported = read(Format::Protobuf, ORDERS.as_bytes()).unwrap();
+    let imported = read(ImportFormat::Protobuf, ORDERS.as_bytes()).unwrap();
     test_support::assert_snapshot!(
         "protobuf_import",
         format!("{}\n{}", text(&imported.contracts), shown(&imported.losses))
     );
-    let card = Options {
+    let card = ImportOptions {
         types: vec!["Card".to_owned()],
-        ..Options::default()
+        ..ImportOptions::default()
     };
     assert_eq!(
-        read_with(Format::Protobuf, ORDERS.as_bytes(), &card)
+        read_with(ImportFormat::Protobuf, ORDERS.as_bytes(), &card)
             .unwrap()
             .contracts[0]
             .name,
         "Card"
     );
     let error = read_with(
-        Format::Protobuf,
+        ImportFormat::Protobuf,
         ORDERS.as_bytes(),
-        &Options {
+        &ImportOptions {
             types: vec!["Ordr".to_owned()],
-            ..Options::default()
+            ..ImportOptions::default()
         },
     )
     .unwrap_err();
@@ -120,8 +120,8 @@ fn proto3_fields_default_to_zero() {
     };
     let more = "string s = 2; bytes b = 3; bool t = 4; double d = 5; Kind k = 6; Open o = 7; optional int32 i = 8; repeated int32 r = 9;";
     let (old, new) = (
-        read(Format::Protobuf, source("").as_bytes()).unwrap(),
-        read(Format::Protobuf, source(more).as_bytes()).unwrap(),
+        read(ImportFormat::Protobuf, source("").as_bytes()).unwrap(),
+        read(ImportFormat::Protobuf, source(more).as_bytes()).unwrap(),
     );
     let found: Vec<(bool, Option<&str>)> = new.contracts[0]
         .fields
@@ -152,9 +152,9 @@ fn proto3_fields_default_to_zero() {
         "{changes:?}"
     );
     // Only a default of zero survives a round trip.
-    let exported = write(export::Format::Protobuf, &new.contracts[..1]);
+    let exported = write(export::ExportFormat::Protobuf, &new.contracts[..1]);
     assert_eq!(
-        read(Format::Protobuf, one(&exported).as_bytes())
+        read(ImportFormat::Protobuf, one(&exported).as_bytes())
             .unwrap()
             .contracts[0]
             .fields[0],
@@ -162,7 +162,7 @@ fn proto3_fields_default_to_zero() {
     );
     let seven =
         contracts("Contract: M\n\n  a  int32  @required @default(7)\n  b  int32  @required\n");
-    let exported = write(export::Format::Protobuf, &seven);
+    let exported = write(export::ExportFormat::Protobuf, &seven);
     assert_eq!(
         shown(&exported.losses),
         "M.b: Protobuf cannot require a value; a missing one is read as `0`\nM.a: Protobuf changes `@default` from `\"7\"` to `\"0\"`\n"
@@ -177,7 +177,7 @@ fn what_may_grow_in_protobuf_may_grow_in_the_contract() {
              message Part {{ Kind kind = 1; Opt opt = 2; string s = 3; }} message Opt {{ {lock} }} enum Kind {{ FIRST = 0; SECOND = 1; {values} }}"
         )
     };
-    let import = |text: String| read(Format::Protobuf, text.as_bytes()).unwrap();
+    let import = |text: String| read(ImportFormat::Protobuf, text.as_bytes()).unwrap();
     let old = import(source("", ""));
     let names: Vec<&str> = old.contracts[0]
         .fields
@@ -204,11 +204,11 @@ fn existing_contracts_are_not_inlined() {
     let names = |known: &[&str]| {
         let known = known.iter().map(|name| (*name).to_owned()).collect();
         let imported = read_with(
-            Format::Protobuf,
+            ImportFormat::Protobuf,
             source.as_bytes(),
-            &Options {
+            &ImportOptions {
                 known,
-                ..Options::default()
+                ..ImportOptions::default()
             },
         )
         .unwrap();
@@ -235,7 +235,7 @@ message M {
   enum Kind { FIRST = 0; SECOND = 1; }
   extensions 100 to 200;
 }"#;
-    let imported = read(Format::Protobuf, source.as_bytes()).unwrap();
+    let imported = read(ImportFormat::Protobuf, source.as_bytes()).unwrap();
     let fields = &imported.contracts[0].fields;
     assert!(fields[0].is_required() && !fields[1].is_required());
     let defaults: Vec<Option<&str>> = fields
@@ -270,11 +270,11 @@ fn imports_are_only_read_from_the_same_directory() {
         format!("syntax = \"proto3\"; import \"{import}\"; message T {{ {ty} x = 1; }}")
     };
     let path = dir.path().join("repo/a/b/t.proto");
-    let options = Options::default();
+    let options = ImportOptions::default();
     let read = |text: &str| {
         import::import(
-            Format::Protobuf,
-            &Input {
+            ImportFormat::Protobuf,
+            &ImportInput {
                 name: "a/b/t.proto",
                 bytes: text.as_bytes(),
                 path: Some(&path),
@@ -326,11 +326,11 @@ fn invalid_files_have_a_code() {
         (bomb.as_bytes(), "E1002"),
     ];
     for (bytes, code) in cases {
-        let error = read(Format::Protobuf, bytes).unwrap_err();
+        let error = read(ImportFormat::Protobuf, bytes).unwrap_err();
         assert_eq!(error.code(), code, "{error}");
     }
     let error = read(
-        Format::Protobuf,
+        ImportFormat::Protobuf,
         b"syntax = \"proto3\";\n\nmessage M {\n  Nowhere n = 1;\n}\n",
     )
     .unwrap_err();
@@ -342,13 +342,13 @@ proptest! {
 
     #[test]
     fn every_difference_is_a_loss(contract in any_contract()) {
-        let exported = write(export::Format::Protobuf, std::slice::from_ref(&contract));
-        let back = read(Format::Protobuf, one(&exported).as_bytes()).unwrap_or_else(|error| panic!("{error}\n{}", one(&exported)));
+        let exported = write(export::ExportFormat::Protobuf, std::slice::from_ref(&contract));
+        let back = read(ImportFormat::Protobuf, one(&exported).as_bytes()).unwrap_or_else(|error| panic!("{error}\n{}", one(&exported)));
         assert_losses(&contract, &back.contracts[0], &exported.losses);
     }
 
     #[test]
     fn random_text_never_panics(text in "(syntax = \"proto3\"; message M \\{[a-z0-9 =;{}<>,]{0,60}\\}|.{0,80})") {
-        let _ = read(Format::Protobuf, text.as_bytes());
+        let _ = read(ImportFormat::Protobuf, text.as_bytes());
     }
 }

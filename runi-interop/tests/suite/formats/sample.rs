@@ -3,8 +3,8 @@
 use crate::formats::support::{shown, text};
 use arrow::array::{ArrayRef, Decimal256Array, Int64Array, IntervalDayTimeArray, RecordBatch};
 use arrow::datatypes::{Field as ArrowField, Schema as ArrowSchema};
-use runi_interop::import::{self, Format, Input, Options};
-use runi_interop::{ImportError, Imported};
+use runi_interop::import::{self, ImportFormat, ImportInput, ImportOptions};
+use runi_interop::{ImportError, ImportedContracts};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,11 +12,15 @@ fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../fixtures")
 }
 
-fn infer_with(path: &Path, format: Format, options: &Options) -> Result<Imported, ImportError> {
+fn infer_with(
+    path: &Path,
+    format: ImportFormat,
+    options: &ImportOptions,
+) -> Result<ImportedContracts, ImportError> {
     let name = path.file_name().unwrap().to_string_lossy().into_owned();
     import::import(
         format,
-        &Input {
+        &ImportInput {
             name: &name,
             bytes: b"",
             path: Some(path),
@@ -25,22 +29,22 @@ fn infer_with(path: &Path, format: Format, options: &Options) -> Result<Imported
     )
 }
 
-fn infer(content: &str, extension: &str) -> Imported {
+fn infer(content: &str, extension: &str) -> ImportedContracts {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join(format!("sample_rows.{extension}"));
     std::fs::write(&path, content).unwrap();
     infer_with(
         &path,
-        Format::from_path(&path.to_string_lossy()).unwrap(),
-        &Options {
+        ImportFormat::from_path(&path.to_string_lossy()).unwrap(),
+        &ImportOptions {
             values: true,
-            ..Options::default()
+            ..ImportOptions::default()
         },
     )
     .unwrap()
 }
 
-fn notes(imported: &Imported) -> String {
+fn notes(imported: &ImportedContracts) -> String {
     imported
         .notes
         .iter()
@@ -48,7 +52,7 @@ fn notes(imported: &Imported) -> String {
         .collect()
 }
 
-fn all(imported: &Imported) -> String {
+fn all(imported: &ImportedContracts) -> String {
     format!(
         "{}\n{}{}",
         text(&imported.contracts),
@@ -66,13 +70,13 @@ fn real_data() {
         ("airlines", "sample_airlines"),
         ("weather_2013_01", "sample_weather_2013_01"),
     ] {
-        let options = Options {
+        let options = ImportOptions {
             values: true,
-            ..Options::default()
+            ..ImportOptions::default()
         };
         let imported = infer_with(
             &fixtures().join(format!("flights/data/{name}.csv")),
-            Format::Csv,
+            ImportFormat::Csv,
             &options,
         )
         .unwrap();
@@ -84,10 +88,10 @@ fn real_data() {
 fn lines_of_json() {
     let imported = infer_with(
         &fixtures().join("trades/data/trades.jsonl"),
-        Format::Json,
-        &Options {
+        ImportFormat::Json,
+        &ImportOptions {
             values: true,
-            ..Options::default()
+            ..ImportOptions::default()
         },
     )
     .unwrap();
@@ -128,11 +132,11 @@ fn values_are_only_shown_on_request() {
         let sensitive = sensitive.iter().map(|name| (*name).to_owned()).collect();
         all(&infer_with(
             &path,
-            Format::Csv,
-            &Options {
+            ImportFormat::Csv,
+            &ImportOptions {
                 values,
                 sensitive,
-                ..Options::default()
+                ..ImportOptions::default()
             },
         )
         .unwrap())
@@ -155,7 +159,7 @@ fn values_are_only_shown_on_request() {
         "Ann Moe,ann@example.com\nBo Li,bo@example.com\n",
     ] {
         std::fs::write(&path, row).unwrap();
-        let error = infer_with(&path, Format::Csv, &Options::default())
+        let error = infer_with(&path, ImportFormat::Csv, &ImportOptions::default())
             .map(|imported| all(&imported))
             .unwrap_err();
         assert!(
@@ -164,7 +168,7 @@ fn values_are_only_shown_on_request() {
         );
     }
     std::fs::write(&path, "country,2019,2020\nNL,1,2\n").unwrap();
-    infer_with(&path, Format::Csv, &Options::default()).unwrap();
+    infer_with(&path, ImportFormat::Csv, &ImportOptions::default()).unwrap();
 }
 
 #[test]
@@ -186,10 +190,10 @@ fn the_first_rows_prove_no_rules() {
     let path = fixtures().join("flights/data/planes.csv");
     let imported = infer_with(
         &path,
-        Format::Csv,
-        &Options {
+        ImportFormat::Csv,
+        &ImportOptions {
             rows: Some(1000),
-            ..Options::default()
+            ..ImportOptions::default()
         },
     )
     .unwrap();
@@ -225,41 +229,41 @@ fn json_of_every_kind() {
 #[test]
 fn invalid_samples_have_a_code() {
     let dir = tempfile::tempdir().unwrap();
-    let cases: [(&str, &[u8], Format, &str); 9] = [
-        ("a.csv", b"", Format::Csv, "E1001"),
-        ("b.csv", b"a,a\n1,2\n", Format::Csv, "E0803"),
-        ("c.csv", b"\xff\xfe\0\0\n\0\0\0", Format::Csv, "E0803"),
-        ("d.jsonl", b"", Format::Json, "E1001"),
-        ("e.jsonl", b"[1, 2]\n", Format::Json, "E1001"),
-        ("f.jsonl", b"\x1f\x8b\x08", Format::Json, "E1001"),
-        ("g.parquet", b"PAR1 garbage", Format::Parquet, "E1001"),
-        ("h.arrow", b"garbage", Format::Arrow, "E1001"),
+    let cases: [(&str, &[u8], ImportFormat, &str); 9] = [
+        ("a.csv", b"", ImportFormat::Csv, "E1001"),
+        ("b.csv", b"a,a\n1,2\n", ImportFormat::Csv, "E0803"),
+        ("c.csv", b"\xff\xfe\0\0\n\0\0\0", ImportFormat::Csv, "E0803"),
+        ("d.jsonl", b"", ImportFormat::Json, "E1001"),
+        ("e.jsonl", b"[1, 2]\n", ImportFormat::Json, "E1001"),
+        ("f.jsonl", b"\x1f\x8b\x08", ImportFormat::Json, "E1001"),
+        ("g.parquet", b"PAR1 garbage", ImportFormat::Parquet, "E1001"),
+        ("h.arrow", b"garbage", ImportFormat::Arrow, "E1001"),
         (
             "i.feather",
             b"FEA1 of the first version",
-            Format::Arrow,
+            ImportFormat::Arrow,
             "E1001",
         ),
     ];
     for (name, bytes, format, code) in cases {
         let path = dir.path().join(name);
         std::fs::write(&path, bytes).unwrap();
-        let error = infer_with(&path, format, &Options::default())
+        let error = infer_with(&path, format, &ImportOptions::default())
             .map(|imported| all(&imported))
             .unwrap_err();
         assert_eq!(error.code(), code, "{name}: {error}");
     }
     let error = infer_with(
         &dir.path().join("nowhere.csv"),
-        Format::Csv,
-        &Options::default(),
+        ImportFormat::Csv,
+        &ImportOptions::default(),
     )
     .unwrap_err();
     assert_eq!(error.code(), "E0801", "{error}");
 }
 
 /// Guesses a contract from a Parquet file with these columns.
-fn infer_parquet(columns: Vec<(&str, ArrayRef)>) -> Result<Imported, ImportError> {
+fn infer_parquet(columns: Vec<(&str, ArrayRef)>) -> Result<ImportedContracts, ImportError> {
     let fields: Vec<ArrowField> = columns
         .iter()
         .map(|(name, array)| ArrowField::new(*name, array.data_type().clone(), true))
@@ -277,7 +281,7 @@ fn infer_parquet(columns: Vec<(&str, ArrayRef)>) -> Result<Imported, ImportError
             .unwrap();
     writer.write(&batch).unwrap();
     writer.close().unwrap();
-    infer_with(&path, Format::Parquet, &Options::default())
+    infer_with(&path, ImportFormat::Parquet, &ImportOptions::default())
 }
 
 #[test]

@@ -4,7 +4,7 @@ use crate::contracts;
 use crate::formats::support::{any_contract, assert_losses, one, read, read_with, shown, text};
 use proptest::prelude::*;
 use runi_interop::export::{self, ExportedContracts};
-use runi_interop::import::{Format, Options};
+use runi_interop::import::{ImportFormat, ImportOptions};
 use runi_model::contract::Contract;
 
 const DIALECTS: [&str; 8] = [
@@ -52,9 +52,9 @@ Contract: Order
 
 fn write(contracts: &[Contract], dialect: &str) -> ExportedContracts {
     export::export(
-        export::Format::Sql,
+        export::ExportFormat::Sql,
         contracts,
-        &export::Options {
+        &export::ExportOptions {
             dialect: Some(dialect.to_owned()),
         },
     )
@@ -62,11 +62,11 @@ fn write(contracts: &[Contract], dialect: &str) -> ExportedContracts {
 }
 
 fn back(text: &str, dialect: &str) -> Vec<Contract> {
-    let options = Options {
+    let options = ImportOptions {
         dialect: Some(dialect.to_owned()),
-        ..Options::default()
+        ..ImportOptions::default()
     };
-    read_with(Format::Sql, text.as_bytes(), &options)
+    read_with(ImportFormat::Sql, text.as_bytes(), &options)
         .unwrap_or_else(|error| panic!("{dialect}: {error}\n{text}"))
         .contracts
 }
@@ -182,11 +182,11 @@ CREATE UNIQUE INDEX by_name ON public.customers USING btree ("Name");
 CREATE VIEW v AS SELECT 1;
 FROBNICATE everything;
 "#;
-    let options = Options {
+    let options = ImportOptions {
         dialect: Some("postgres".to_owned()),
-        ..Options::default()
+        ..ImportOptions::default()
     };
-    let imported = read_with(Format::Sql, dump.as_bytes(), &options).unwrap();
+    let imported = read_with(ImportFormat::Sql, dump.as_bytes(), &options).unwrap();
     test_support::assert_snapshot!(
         "sql_postgres_dump",
         format!("{}\n{}", text(&imported.contracts), shown(&imported.losses))
@@ -215,14 +215,14 @@ fn invalid_sql_has_a_code() {
         (deep.as_bytes(), "E1002"),
     ];
     for (bytes, code) in cases {
-        let error = read(Format::Sql, bytes).unwrap_err();
+        let error = read(ImportFormat::Sql, bytes).unwrap_err();
         assert_eq!(error.code(), code, "{error}");
     }
-    let unknown = Options {
+    let unknown = ImportOptions {
         dialect: Some("postgress".to_owned()),
-        ..Options::default()
+        ..ImportOptions::default()
     };
-    let error = read_with(Format::Sql, b"create table t (a int)", &unknown).unwrap_err();
+    let error = read_with(ImportFormat::Sql, b"create table t (a int)", &unknown).unwrap_err();
     assert!(
         error.to_string().contains("did you mean `postgres`?"),
         "{error}"
@@ -243,7 +243,7 @@ proptest! {
 
     #[test]
     fn random_text_never_panics(text in "(create table t \\([a-z ,()<>'\"]{0,80}\\);?|.{0,80})") {
-        let _ = read(Format::Sql, text.as_bytes());
+        let _ = read(ImportFormat::Sql, text.as_bytes());
     }
 }
 
@@ -253,14 +253,14 @@ fn long_chains_are_rejected() {
     let ands = "a < b and ".repeat(100_000);
     for check in [format!("a{casts} > 0"), format!("{ands} a < b")] {
         let error = read(
-            Format::Sql,
+            ImportFormat::Sql,
             format!("create table t (a int, b int, check ({check}))").as_bytes(),
         )
         .unwrap_err();
         assert_eq!(error.code(), "E1002", "{error}");
         let text =
             format!("create table t (a int);\ncreate view v as select a from t where {check};");
-        let imported = read(Format::Sql, text.as_bytes()).unwrap();
+        let imported = read(ImportFormat::Sql, text.as_bytes()).unwrap();
         assert!(
             imported.contracts.len() == 1 && shown(&imported.losses).contains("it is left out"),
             "{}",
@@ -270,7 +270,7 @@ fn long_chains_are_rejected() {
     let fine = ["a < b"; 200].join(" and ");
     assert!(
         read(
-            Format::Sql,
+            ImportFormat::Sql,
             format!("create table t (a int, b int, check ({fine}))").as_bytes()
         )
         .is_ok()
@@ -283,11 +283,11 @@ fn tables_of_several_schemas_keep_their_own_keys() {
         alter table only public.t add constraint p primary key (id);\n\
         create table u (t_id int references public.t (id));\n\
         comment on column archive.t.id is 'old';";
-    let options = Options {
+    let options = ImportOptions {
         dialect: Some("postgres".to_owned()),
-        ..Options::default()
+        ..ImportOptions::default()
     };
-    let tables = read_with(Format::Sql, dump.as_bytes(), &options)
+    let tables = read_with(ImportFormat::Sql, dump.as_bytes(), &options)
         .unwrap()
         .contracts;
     assert_eq!(
@@ -304,11 +304,11 @@ fn tables_of_several_schemas_keep_their_own_keys() {
 #[test]
 fn a_statement_that_cannot_be_read_does_not_hide_the_others() {
     let dump = "create unlogged table a (id int);\ncreate table b (id frob frob frob);\ncreate table public.c (id int) frobnicate;\ncreate table d (id int);";
-    let options = Options {
+    let options = ImportOptions {
         dialect: Some("postgres".to_owned()),
-        ..Options::default()
+        ..ImportOptions::default()
     };
-    let imported = read_with(Format::Sql, dump.as_bytes(), &options).unwrap();
+    let imported = read_with(ImportFormat::Sql, dump.as_bytes(), &options).unwrap();
     assert_eq!(
         imported
             .contracts
@@ -332,11 +332,11 @@ fn columns_can_be_called_key_and_index() {
         ("generic", "create table t (key varchar(10), index int)"),
         ("mysql", table),
     ] {
-        let options = Options {
+        let options = ImportOptions {
             dialect: Some(dialect.to_owned()),
-            ..Options::default()
+            ..ImportOptions::default()
         };
-        let tables = read_with(Format::Sql, text.as_bytes(), &options)
+        let tables = read_with(ImportFormat::Sql, text.as_bytes(), &options)
             .unwrap()
             .contracts;
         let names: Vec<&str> = tables[0]
@@ -353,7 +353,7 @@ fn dumps_with_rows_can_be_read() {
     let dump = "--\n-- PostgreSQL database dump\n--\n\n\\restrict x'y\n\ncreate table a (id int, name text);\n\
         COPY a (id, name) FROM stdin;\n1\tit's; one\n\\.\n\n\
         alter table only a add constraint k primary key (id);\n\\unrestrict x'y\n";
-    let tables = read(Format::Sql, dump.as_bytes()).unwrap();
+    let tables = read(ImportFormat::Sql, dump.as_bytes()).unwrap();
     assert_eq!(
         (tables.contracts[0].keys.len(), tables.losses.len()),
         (1, 0),
@@ -363,12 +363,15 @@ fn dumps_with_rows_can_be_read() {
     let dump = "-- MySQL dump 10.13\n\ncreate table `a` (`id` int unsigned not null, key `by_id` (`id`)) engine=InnoDB;\n\
         insert into `a` values ('it\\'s');\ncreate table `b` (`id` int);\n";
     assert_eq!(
-        read(Format::Sql, dump.as_bytes()).unwrap().contracts.len(),
+        read(ImportFormat::Sql, dump.as_bytes())
+            .unwrap()
+            .contracts
+            .len(),
         2
     );
     // Without its dialect, the text in the middle never ends.
     let rest = read(
-        Format::Sql,
+        ImportFormat::Sql,
         dump.trim_start_matches("-- MySQL dump 10.13\n").as_bytes(),
     )
     .unwrap();

@@ -1,13 +1,14 @@
 //! Random contracts, and the differences between two contracts.
 
 use proptest::prelude::*;
-use runi_interop::Loss;
+use runi_interop::ConversionLoss;
 use runi_interop::export::{self, ExportedContracts};
-use runi_interop::import::{self, Input};
-use runi_interop::{ImportError, Imported};
+use runi_interop::import::{self, ImportInput};
+use runi_interop::{ImportError, ImportedContracts};
 use runi_model::contract::{
-    Classification, Compatibility, CompatibilityMode, Contract, Duplicates, Field, FieldRules,
-    History, Key, Mask, OnFail, Owner, Reference, Renamed, Rule, Sensitivity, ValueRange,
+    Classification, Compatibility, CompatibilityHistory, CompatibilityMode, Contract,
+    ContractOwner, ContractRule, DuplicatePolicy, Field, FieldRules, ForeignKey, Mask, OnFail,
+    RenamedField, Sensitivity, UniqueKey, ValueRange,
 };
 use runi_model::types::{DataType, TimeUnit};
 use serde_json::Value;
@@ -21,18 +22,21 @@ pub(crate) fn text(contracts: &[Contract]) -> String {
     runi_lang::syntax::write::file(contracts).unwrap_or_else(|error| panic!("{error}"))
 }
 
-pub(crate) fn read(format: import::Format, bytes: &[u8]) -> Result<Imported, ImportError> {
-    read_with(format, bytes, &import::Options::default())
+pub(crate) fn read(
+    format: import::ImportFormat,
+    bytes: &[u8],
+) -> Result<ImportedContracts, ImportError> {
+    read_with(format, bytes, &import::ImportOptions::default())
 }
 
 pub(crate) fn read_with(
-    format: import::Format,
+    format: import::ImportFormat,
     bytes: &[u8],
-    options: &import::Options,
-) -> Result<Imported, ImportError> {
+    options: &import::ImportOptions,
+) -> Result<ImportedContracts, ImportError> {
     import::import(
         format,
-        &Input {
+        &ImportInput {
             name: "test",
             bytes,
             path: None,
@@ -41,8 +45,8 @@ pub(crate) fn read_with(
     )
 }
 
-pub(crate) fn write(format: export::Format, contracts: &[Contract]) -> ExportedContracts {
-    export::export(format, contracts, &export::Options::default()).unwrap()
+pub(crate) fn write(format: export::ExportFormat, contracts: &[Contract]) -> ExportedContracts {
+    export::export(format, contracts, &export::ExportOptions::default()).unwrap()
 }
 
 /// The text of an export with one file.
@@ -52,7 +56,7 @@ pub(crate) fn one(exported: &ExportedContracts) -> &str {
 }
 
 /// One line for each loss.
-pub(crate) fn shown(losses: &[Loss]) -> String {
+pub(crate) fn shown(losses: &[ConversionLoss]) -> String {
     losses
         .iter()
         .map(|loss| format!("{}: {}\n", loss.at, loss.message))
@@ -97,11 +101,11 @@ pub(crate) fn differences(original: &Contract, back: &Contract) -> Vec<String> {
 }
 
 /// Checks that every difference has a loss at its place.
-pub(crate) fn assert_losses(original: &Contract, back: &Contract, losses: &[Loss]) {
-    for place in differences(original, back) {
+pub(crate) fn assert_losses(original: &Contract, back: &Contract, losses: &[ConversionLoss]) {
+    for span in differences(original, back) {
         assert!(
-            losses.iter().any(|loss| loss.at == place),
-            "{place} differs without a loss\n{original:#?}\n{back:#?}\n{}",
+            losses.iter().any(|loss| loss.at == span),
+            "{span} differs without a loss\n{original:#?}\n{back:#?}\n{}",
             shown(losses)
         );
     }
@@ -243,10 +247,10 @@ fn any_field(name: String) -> impl Strategy<Value = Field> {
                             ty,
                             DataType::List(_) | DataType::Struct(_) | DataType::Map(..)
                         ))
-                    .then(|| Key {
+                    .then(|| UniqueKey {
                         columns: vec![name.clone()],
                         primary: false,
-                        duplicates: Duplicates::default(),
+                        duplicates: DuplicatePolicy::default(),
                         order: None,
                         on_fail: None,
                     }),
@@ -289,7 +293,7 @@ pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
         "[A-Z][a-z]{1,8}([A-Z][a-z]{1,4})?",
         any_text(),
         prop::option::of((0_u32..9, 0_u32..9).prop_map(|(major, minor)| {
-            runi_model::scalar::Version {
+            runi_model::scalar::SemanticVersion {
                 major,
                 minor,
                 patch: 0,
@@ -297,7 +301,7 @@ pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
         })),
         prop::option::of(
             ("[a-z-]{3,8}", prop::option::of("[a-z]{2,5}@example[.]com"))
-                .prop_map(|(name, contact)| Owner { name, contact }),
+                .prop_map(|(name, contact)| ContractOwner { name, contact }),
         ),
         prop::option::of(Just(Classification::Restricted)),
         prop::collection::vec("[A-Z]{3,5}", 0..2),
@@ -325,13 +329,13 @@ pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
                 compliance,
                 compatibility: Compatibility {
                     mode: CompatibilityMode::Consumer,
-                    history: History::Transitive,
+                    history: CompatibilityHistory::Transitive,
                 },
                 keys: if key {
-                    vec![Key {
+                    vec![UniqueKey {
                         columns: vec![first.clone()],
                         primary: true,
-                        duplicates: Duplicates::default(),
+                        duplicates: DuplicatePolicy::default(),
                         order: None,
                         on_fail: None,
                     }]
@@ -339,7 +343,7 @@ pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
                     vec![]
                 },
                 rules: if rule {
-                    vec![Rule {
+                    vec![ContractRule {
                         title: "it is there".to_owned(),
                         sql: format!("\"{last}\" is not null"),
                         on_fail: None,
@@ -348,7 +352,7 @@ pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
                     vec![]
                 },
                 references: if reference {
-                    vec![Reference {
+                    vec![ForeignKey {
                         column: first.clone(),
                         contract: "Other".to_owned(),
                         target: "id".to_owned(),
@@ -361,7 +365,7 @@ pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
                 on_fail: OnFail::default(),
                 drift: Default::default(),
                 renamed: if renamed {
-                    vec![Renamed {
+                    vec![RenamedField {
                         from: "was_called".to_owned(),
                         to: last,
                         until: None,

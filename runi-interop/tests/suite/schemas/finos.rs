@@ -1,13 +1,13 @@
 //! Contracts from schemas of the finance industry: FDC3 and the Common Domain Model.
 
 use crate::schemas::support::{assert_no_other_snapshots, check, fixture, losses};
-use runi_interop::import::{self, Format, Input, Options};
-use runi_interop::{ImportError, Imported};
+use runi_interop::import::{self, ImportFormat, ImportInput, ImportOptions};
+use runi_interop::{ImportError, ImportedContracts};
 use runi_lang::syntax::write;
 use runi_model::contract::Contract;
 
 /// The imports of a directory, by the names of its files.
-fn directory(name: &str) -> Vec<(String, Imported)> {
+fn directory(name: &str) -> Vec<(String, ImportedContracts)> {
     let mut paths: Vec<_> = std::fs::read_dir(fixture(name))
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -17,15 +17,15 @@ fn directory(name: &str) -> Vec<(String, Imported)> {
             .is_some_and(|extension| extension == "json")
     });
     paths.sort();
-    let import = |path: &std::path::Path| -> Result<Imported, ImportError> {
+    let import = |path: &std::path::Path| -> Result<ImportedContracts, ImportError> {
         let bytes = std::fs::read(path).unwrap();
         import::import(
-            Format::JsonSchema,
-            &Input {
+            ImportFormat::JsonSchema,
+            &ImportInput {
                 name: path.to_str().unwrap(),
                 bytes: &bytes,
                 path: Some(path),
-                options: &Options::default(),
+                options: &ImportOptions::default(),
             },
         )
     };
@@ -40,7 +40,7 @@ fn directory(name: &str) -> Vec<(String, Imported)> {
 }
 
 /// The contracts and losses of an import.
-fn shown(imported: &Imported) -> String {
+fn shown(imported: &ImportedContracts) -> String {
     format!(
         "{}\n--- not kept\n{}\n",
         write::file(&imported.contracts).unwrap(),
@@ -48,7 +48,7 @@ fn shown(imported: &Imported) -> String {
     )
 }
 
-fn assert_valid(imports: &[(String, Imported)]) {
+fn assert_valid(imports: &[(String, ImportedContracts)]) {
     let contracts: Vec<Contract> = imports
         .iter()
         .flat_map(|(_, imported)| imported.contracts.clone())

@@ -2,8 +2,8 @@
 
 use crate::schemas::support::{contract, export, import, import_unchecked, losses, problems, read};
 use proptest::prelude::*;
-use runi_interop::export::Format as To;
-use runi_interop::import::Format as From;
+use runi_interop::export::ExportFormat as To;
+use runi_interop::import::ImportFormat as From;
 use runi_lang::syntax::write;
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@ use crate::contracts;
 use crate::schemas::support::{engine, export};
 use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, run};
-use runi_interop::export::Format;
+use runi_interop::export::ExportFormat;
 use runi_lang::workspace::Workspace;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -177,7 +177,7 @@ fn engine_and_validator_agree_row_by_row() {
         .map(|line| number(&serde_json::from_str(line).unwrap()))
         .collect();
 
-    let (schema, _) = export(Format::JsonSchema, &contracts(CONTRACT)[0]);
+    let (schema, _) = export(ExportFormat::JsonSchema, &contracts(CONTRACT)[0]);
     let schema: Value = serde_json::from_str(&schema).unwrap();
     let validator = jsonschema::options()
         .should_validate_formats(true)

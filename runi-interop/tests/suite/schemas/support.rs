@@ -2,17 +2,17 @@
 
 use proptest::prelude::*;
 use runi_interop::export::{self, ExportedContracts};
-use runi_interop::import::{self, Input};
-use runi_interop::{ImportError, Imported};
+use runi_interop::import::{self, ImportInput};
+use runi_interop::{ImportError, ImportedContracts};
 use runi_lang::syntax::write;
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::contract::{
-    Accept, Classification, Compatibility, CompatibilityMode, Contract, DriftPolicy, Duplicates,
-    Field, FieldRules, Freshness, History, Key, Mask, OnFail, Owner, Reference, Renamed, Rule,
-    Sensitivity, ValueRange,
+    AcceptedChange, Classification, Compatibility, CompatibilityHistory, CompatibilityMode,
+    Contract, ContractOwner, ContractRule, DriftPolicy, DuplicatePolicy, Field, FieldRules,
+    ForeignKey, Freshness, Mask, OnFail, RenamedField, Sensitivity, UniqueKey, ValueRange,
 };
 use runi_model::diagnostic::Severity;
-use runi_model::scalar::{Date, Duration, Version};
+use runi_model::scalar::{Date, Duration, SemanticVersion};
 use runi_model::sql::SqlEngine;
 use runi_model::types::{DataType, TimeUnit};
 use runi_sql::DataFusionEngine;
@@ -50,11 +50,11 @@ pub(crate) fn import(
     format: import::Format,
     name: &str,
     text: &str,
-) -> Result<Imported, ImportError> {
+) -> Result<ImportedContracts, ImportError> {
     let options = import::Options::default();
     import::import(
         format,
-        &Input {
+        &ImportInput {
             name,
             bytes: text.as_bytes(),
             path: None,
@@ -68,9 +68,9 @@ pub(crate) fn import_unchecked(
     format: import::Format,
     name: &str,
     text: &str,
-) -> Result<Imported, ImportError> {
+) -> Result<ImportedContracts, ImportError> {
     let options = import::Options::default();
-    let input = Input {
+    let input = ImportInput {
         name,
         bytes: text.as_bytes(),
         path: None,
@@ -94,8 +94,8 @@ pub(crate) fn export(format: export::Format, contract: &Contract) -> (String, Ex
 }
 
 /// One line for each loss.
-pub(crate) fn losses(imported: &Imported) -> String {
-    let line = |loss: &runi_interop::Loss| {
+pub(crate) fn losses(imported: &ImportedContracts) -> String {
+    let line = |loss: &runi_interop::ConversionLoss| {
         format!(
             "{}{}: {}",
             loss.line.map(|line| format!("{line} ")).unwrap_or_default(),
@@ -117,8 +117,8 @@ pub(crate) fn problems(name: &str, text: &str, error: &ImportError) -> String {
         return format!("{} {error}", error.code());
     };
     let line = |diagnostic: &runi_model::diagnostic::Diagnostic| {
-        assert_eq!(diagnostic.place.path, name);
-        let line = diagnostic.place.text_range().map_or(0, |range| {
+        assert_eq!(diagnostic.span.path, name);
+        let line = diagnostic.span.text_range().map_or(0, |range| {
             text[..usize::from(range.start())].matches('\n').count() + 1
         });
         format!("{} line {line}: {}", diagnostic.code, diagnostic.message)
@@ -237,15 +237,15 @@ fn date() -> impl Strategy<Value = Date> {
     (2000..2100_u16, 1..=12_u8, 1..=28_u8).prop_map(|(year, month, day)| Date { year, month, day })
 }
 
-fn key(columns: BoxedStrategy<Vec<String>>) -> impl Strategy<Value = Key> {
+fn key(columns: BoxedStrategy<Vec<String>>) -> impl Strategy<Value = UniqueKey> {
     (columns, any::<bool>(), any::<bool>(), maybe(policy())).prop_map(
-        |(columns, primary, first, on_fail)| Key {
+        |(columns, primary, first, on_fail)| UniqueKey {
             columns,
             primary,
             duplicates: if first {
-                Duplicates::KeepFirst
+                DuplicatePolicy::KeepFirst
             } else {
-                Duplicates::RejectAll
+                DuplicatePolicy::RejectAll
             },
             order: None,
             on_fail,
@@ -369,27 +369,31 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
         let column = prop::sample::select(names);
         let columns = prop::collection::vec(column.clone(), 1..3).boxed();
         let version =
-            (any::<u32>(), any::<u32>(), any::<u32>()).prop_map(|(major, minor, patch)| Version {
-                major,
-                minor,
-                patch,
+            (any::<u32>(), any::<u32>(), any::<u32>()).prop_map(|(major, minor, patch)| {
+                SemanticVersion {
+                    major,
+                    minor,
+                    patch,
+                }
             });
-        let owner = (line(), maybe(line())).prop_map(|(name, contact)| Owner { name, contact });
+        let owner =
+            (line(), maybe(line())).prop_map(|(name, contact)| ContractOwner { name, contact });
         let level = maybe(prop::sample::select(&Classification::ALL));
         let history = prop_oneof![
-            Just(History::Last),
-            Just(History::Transitive),
-            line().prop_map(History::Since)
+            Just(CompatibilityHistory::Last),
+            Just(CompatibilityHistory::Transitive),
+            line().prop_map(CompatibilityHistory::Since)
         ];
         let compatibility = (prop::sample::select(&CompatibilityMode::ALL), history)
             .prop_map(|(mode, history)| Compatibility { mode, history });
-        let rule = (line(), line(), maybe(policy())).prop_map(|(title, sql, on_fail)| Rule {
-            title,
-            sql,
-            on_fail,
-        });
+        let rule =
+            (line(), line(), maybe(policy())).prop_map(|(title, sql, on_fail)| ContractRule {
+                title,
+                sql,
+                on_fail,
+            });
         let reference = (column.clone(), "[A-Z][a-zé]{1,4}", name(), maybe(policy())).prop_map(
-            |(column, contract, target, on_fail)| Reference {
+            |(column, contract, target, on_fail)| ForeignKey {
                 column,
                 contract,
                 target,
@@ -410,13 +414,13 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
                 reordered,
             },
         );
-        let renamed = (line(), column, maybe(date())).prop_map(|(from, to, until)| Renamed {
+        let renamed = (line(), column, maybe(date())).prop_map(|(from, to, until)| RenamedField {
             from,
             to,
             until,
         });
         let accept = (line(), maybe(line()), date(), line(), line()).prop_map(
-            |(rule, on, until, because, by)| Accept {
+            |(rule, on, until, because, by)| AcceptedChange {
                 rule,
                 on,
                 until,
@@ -500,7 +504,7 @@ pub(crate) fn check(contracts: &[Contract]) -> Vec<String> {
         .map(|diagnostic| {
             format!(
                 "{} {}: {}",
-                diagnostic.code, diagnostic.place.path, diagnostic.message
+                diagnostic.code, diagnostic.span.path, diagnostic.message
             )
         })
         .collect()

@@ -4,7 +4,7 @@ use super::{EndpointArgument, EndpointKind, SinkMode, check_writable, normalize_
 use crate::check::ctx::CheckContext;
 use crate::check::since::{SinceArgument, SinceColumn};
 use crate::workspace::manifest::is_secret_reference;
-use runi_model::diagnostic::Place;
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::names::{
     connector_argument, connector_not_available, unknown_connector,
 };
@@ -12,8 +12,8 @@ use runi_model::diagnostics::workspace::literal_secret;
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::glob::MAX_PATH;
 use runi_model::ir::{
-    CONNECTOR_TYPES, Compression, ConnectorType, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES,
-    System, is_bucket, scheme,
+    CONNECTOR_TYPES, Compression, ConnectorType, CsvDialect, DataLocation, DatabaseSystem,
+    OBJECT_SCHEMES, POSTGRES, StorageFormat, is_bucket, scheme,
 };
 use runi_model::scalar::Duration;
 use std::collections::BTreeMap;
@@ -24,15 +24,15 @@ pub(super) struct EndpointArguments<'r, 'a> {
     pub(super) kind: EndpointKind,
     /// The name of the source or sink.
     pub(super) name: &'r str,
-    pub(super) tag: &'r Place,
+    pub(super) tag: &'r DiagnosticSpan,
     pub(super) values: BTreeMap<String, EndpointArgument>,
     /// Whether no error was reported.
     pub(super) is_valid: bool,
 }
 
 impl EndpointArguments<'_, '_> {
-    pub(super) fn report(&mut self, place: Place, message: String, help: &str) {
-        self.ctx.emit(connector_argument(place, message, help));
+    pub(super) fn report(&mut self, span: DiagnosticSpan, message: String, help: &str) {
+        self.ctx.emit(connector_argument(span, message, help));
         self.is_valid = false;
     }
 
@@ -61,10 +61,10 @@ impl EndpointArguments<'_, '_> {
             |key: &String| !is_known(key) && nearest(key, &[expected.to_owned()]).is_some();
 
         let misspelled = self.values.iter().find(|(key, _)| is_misspelled(key));
-        match misspelled.map(|(key, value)| (key.clone(), value.place.clone())) {
-            Some((key, place)) => {
+        match misspelled.map(|(key, value)| (key.clone(), value.span.clone())) {
+            Some((key, span)) => {
                 self.report(
-                    place,
+                    span,
                     format!("there is no argument `{key}=`"),
                     &format!("did you mean `{expected}=`?"),
                 );
@@ -82,7 +82,7 @@ impl EndpointArguments<'_, '_> {
         value
     }
 
-    pub(super) fn location(&mut self) -> Option<Location> {
+    pub(super) fn location(&mut self) -> Option<DataLocation> {
         let Some(ty) = self.values.get("type").cloned() else {
             self.report_missing(
                 "type",
@@ -100,42 +100,45 @@ impl EndpointArguments<'_, '_> {
                 let delimiter = self.character("delimiter", b',');
                 let quote = self.character("quote", b'"');
                 let header = self.boolean("header", true);
-                let csv = Csv {
+                let csv = CsvDialect {
                     delimiter,
                     header,
                     quote,
                     nulls: self.nulls(),
                     compression: self.compression(&path),
                 };
-                Some(Location::new(path, Format::Csv(csv)))
+                Some(DataLocation::new(path, StorageFormat::Csv(csv)))
             }
             "fixed_width" => self.fixed_width(),
             "spreadsheet" => self.spreadsheet(),
             "json" => {
                 let path = self.path()?;
                 let compression = self.compression(&path);
-                Some(Location::new(path, Format::Json { compression }))
+                Some(DataLocation::new(path, StorageFormat::Json { compression }))
             }
             "parquet" => {
                 let encryption_key = self.encryption_key();
-                Some(Location::new(
+                Some(DataLocation::new(
                     self.path()?,
-                    Format::Parquet { encryption_key },
+                    StorageFormat::Parquet { encryption_key },
                 ))
             }
-            "arrow" => Some(Location::new(self.path()?, Format::Arrow)),
+            "arrow" => Some(DataLocation::new(self.path()?, StorageFormat::Arrow)),
             runi_model::ir::KAFKA => self.topic(),
-            "delta" => Some(Location::new(self.table_or_path()?, Format::Delta)),
+            "delta" => Some(DataLocation::new(
+                self.table_or_path()?,
+                StorageFormat::Delta,
+            )),
             POSTGRES => self.database_table(),
             other => {
-                if let Some(system) = System::parse(other) {
+                if let Some(system) = DatabaseSystem::parse(other) {
                     return self.table_of(system);
                 }
                 if let Some((plugin, declared)) = self.plugin_type() {
                     return self.of_plugin(plugin, declared, ty);
                 }
                 if ConnectorType::find(other).is_some() {
-                    self.report_unavailable(ty.place, other);
+                    self.report_unavailable(ty.span, other);
                 } else {
                     let of_plugins = self
                         .ctx
@@ -144,8 +147,7 @@ impl EndpointArguments<'_, '_> {
                         .plugins
                         .iter()
                         .flat_map(|plugin| plugin.types.keys().cloned());
-                    self.ctx
-                        .emit(unknown_connector(ty.place, other, of_plugins));
+                    self.ctx.emit(unknown_connector(ty.span, other, of_plugins));
                     self.is_valid = false;
                 }
                 None
@@ -162,7 +164,7 @@ impl EndpointArguments<'_, '_> {
     pub(super) fn check_path(&mut self, value: EndpointArgument) -> Option<String> {
         if value.text.trim().is_empty() || value.text.contains('\0') {
             self.report(
-                value.place,
+                value.span,
                 "the path is empty".to_owned(),
                 "name the file, relative to the root of the workspace",
             );
@@ -171,7 +173,7 @@ impl EndpointArguments<'_, '_> {
 
         if value.text.len() > MAX_PATH {
             self.report(
-                value.place,
+                value.span,
                 format!("the path has more than {MAX_PATH} bytes"),
                 "use a shorter path",
             );
@@ -180,7 +182,7 @@ impl EndpointArguments<'_, '_> {
 
         if self.kind == EndpointKind::Sink && value.text.contains(['*', '?']) {
             self.report(
-                value.place,
+                value.span,
                 format!("a sink cannot write to the pattern `{}`", value.text),
                 "write a path without `*` and `?`",
             );
@@ -190,7 +192,7 @@ impl EndpointArguments<'_, '_> {
         match scheme(&value.text) {
             Some("http" | "https") if self.kind == EndpointKind::Sink => {
                 self.report(
-                    value.place,
+                    value.span,
                     "a sink cannot write to a web server".to_owned(),
                     "write to a path, or to an object store: `s3://…`",
                 );
@@ -198,7 +200,7 @@ impl EndpointArguments<'_, '_> {
             }
             Some("http" | "https") if self.is_delta() => {
                 self.report(
-                    value.place,
+                    value.span,
                     "a Delta table on a web server cannot be read".to_owned(),
                     "copy it to an object store: `s3://…`",
                 );
@@ -215,7 +217,7 @@ impl EndpointArguments<'_, '_> {
 
         let path = normalize_path(&value.text);
         if self.kind == EndpointKind::Sink
-            && !check_writable(self.ctx, &value.place, &path, value.is_from_environment)
+            && !check_writable(self.ctx, &value.span, &path, value.is_from_environment)
         {
             self.is_valid = false;
             return None;
@@ -234,29 +236,29 @@ impl EndpointArguments<'_, '_> {
         };
         if scheme == "file" {
             self.report(
-                value.place.clone(),
+                value.span.clone(),
                 "`file://` addresses are not supported".to_owned(),
                 "write only the path, relative to the root of the workspace",
             );
         } else if scheme == runi_model::ir::KAFKA {
             self.report(
-                value.place.clone(),
+                value.span.clone(),
                 "a topic has no path".to_owned(),
                 "write `type=kafka, connection=…, topic=…`",
             );
         } else {
-            self.report_unavailable(value.place.clone(), scheme);
+            self.report_unavailable(value.span.clone(), scheme);
         }
         false
     }
 
-    fn report_unavailable(&mut self, place: Place, connector: &str) {
+    fn report_unavailable(&mut self, span: DiagnosticSpan, connector: &str) {
         let section = match self.kind {
             EndpointKind::Source => "sources",
             EndpointKind::Sink => "sinks",
         };
         self.ctx.emit(connector_not_available(
-            place,
+            span,
             connector,
             section,
             self.name,
@@ -281,7 +283,7 @@ impl EndpointArguments<'_, '_> {
                 };
                 if !table.text.split('.').all(is_name) {
                     self.report(
-                        table.place,
+                        table.span,
                         format!("`{}` is not a valid table name", table.text),
                         "write `name` or `schema.name`",
                     );
@@ -298,7 +300,7 @@ impl EndpointArguments<'_, '_> {
             }
             (Some(_), Some(table)) => {
                 self.report(
-                    table.place,
+                    table.span,
                     "`path=` and `table=` cannot be combined".to_owned(),
                     "remove one of them",
                 );
@@ -316,7 +318,7 @@ impl EndpointArguments<'_, '_> {
     }
 
     /// `table="sales.orders"` of the database of `connection=`.
-    pub(super) fn database_table(&mut self) -> Option<Location> {
+    pub(super) fn database_table(&mut self) -> Option<DataLocation> {
         let environment = self.ctx.lookup.environment();
         let connection =
             self.required("connection", "name the database: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines")?;
@@ -337,17 +339,17 @@ impl EndpointArguments<'_, '_> {
                 "the environment `{}` has no connection `{}`",
                 environment.name, connection.text
             );
-            self.report(connection.place, message, &help);
+            self.report(connection.span, message, &help);
             return None;
         };
 
-        if runi_model::ir::Brokers::parse(&found.url).is_some() {
+        if runi_model::ir::KafkaUrl::parse(&found.url).is_some() {
             let message = format!(
                 "`{}` is a connection to Kafka, and not to a database",
                 connection.text
             );
             self.report(
-                connection.place,
+                connection.span,
                 message,
                 "write `type=kafka` and `topic=`, or name another connection",
             );
@@ -355,10 +357,10 @@ impl EndpointArguments<'_, '_> {
         }
 
         self.check_system(&connection, &found.url)?;
-        let location = Location::in_database(&found.url, &connection.text, &table.text);
+        let location = DataLocation::in_database(&found.url, &connection.text, &table.text);
         if location.is_none() {
             self.report(
-                table.place,
+                table.span,
                 format!("`{}` is not a valid table name", table.text),
                 "write `name` or `schema.name`; a part with a dot needs double quotes, as in SQL",
             );
@@ -371,7 +373,7 @@ impl EndpointArguments<'_, '_> {
         if is_secret_reference(&value.text) {
             return Some(value.text);
         }
-        self.ctx.emit(literal_secret(value.place, "encryption_key"));
+        self.ctx.emit(literal_secret(value.span, "encryption_key"));
         self.is_valid = false;
         None
     }
@@ -394,7 +396,7 @@ impl EndpointArguments<'_, '_> {
             }
             text => {
                 self.report(
-                    value.place,
+                    value.span,
                     format!("`{key}` must be one character, not `{text}`"),
                     "write one ASCII character, or `tab`",
                 );
@@ -412,7 +414,7 @@ impl EndpointArguments<'_, '_> {
             "false" => false,
             text => {
                 self.report(
-                    value.place,
+                    value.span,
                     format!("`{key}` must be `true` or `false`, not `{text}`"),
                     "write `true` or `false`",
                 );
@@ -429,7 +431,7 @@ impl EndpointArguments<'_, '_> {
         let Some(compression) = Compression::parse(&value.text) else {
             let message = format!("unknown compression `{}`", value.text);
             self.report(
-                value.place,
+                value.span,
                 message,
                 "the compressions are `auto`, `none`, `gzip` and `zstd`",
             );
@@ -439,7 +441,7 @@ impl EndpointArguments<'_, '_> {
     }
 
     /// `since=` and `lookback=` of a source.
-    pub(super) fn since(&mut self, location: Option<&Location>) -> Option<SinceArgument> {
+    pub(super) fn since(&mut self, location: Option<&DataLocation>) -> Option<SinceArgument> {
         const COLUMN: &str =
             "name the column that tells how new a row is, such as `since=updated_at`";
         if self.kind == EndpointKind::Sink {
@@ -453,7 +455,7 @@ impl EndpointArguments<'_, '_> {
         let is_column = since.as_ref().is_some_and(|since| since.text != "last");
         if let Some(lookback) = lookback.as_ref().filter(|_| !is_column) {
             self.report(
-                lookback.place.clone(),
+                lookback.span.clone(),
                 "`lookback=` needs `since=` with a column".to_owned(),
                 COLUMN,
             );
@@ -463,7 +465,7 @@ impl EndpointArguments<'_, '_> {
         if !is_column {
             if location.is_some_and(|location| location.format.is_database()) {
                 self.report(
-                    since.place,
+                    since.span,
                     "`since=last` reads new files, but a database has none".to_owned(),
                     COLUMN,
                 );
@@ -475,7 +477,7 @@ impl EndpointArguments<'_, '_> {
             Ok(time) => Some(time),
             Err(why) => {
                 self.report(
-                    lookback.place,
+                    lookback.span,
                     format!("`lookback=` must be a duration, not `{}`", lookback.text),
                     why,
                 );
@@ -486,12 +488,12 @@ impl EndpointArguments<'_, '_> {
         Some(SinceArgument::Column(SinceColumn {
             name: since.text,
             lookback,
-            place: since.place,
+            span: since.span,
         }))
     }
 
     /// `time_travel=` of a sink with a Delta table.
-    pub(super) fn time_travel(&mut self, location: Option<&Location>) -> Option<Duration> {
+    pub(super) fn time_travel(&mut self, location: Option<&DataLocation>) -> Option<Duration> {
         location
             .filter(|location| self.kind == EndpointKind::Sink && location.format.is_versioned())?;
         let value = self.values.get("time_travel").cloned()?;
@@ -506,12 +508,12 @@ impl EndpointArguments<'_, '_> {
                 why,
             ),
         };
-        self.report(value.place, message, help);
+        self.report(value.span, message, help);
         None
     }
 
     /// The mode of a sink. Reports arguments that belong to another one.
-    pub(super) fn mode(&mut self, location: Option<&Location>) -> SinkMode {
+    pub(super) fn mode(&mut self, location: Option<&DataLocation>) -> SinkMode {
         if self.kind == EndpointKind::Source {
             return SinkMode::Overwrite;
         }
@@ -565,18 +567,18 @@ impl EndpointArguments<'_, '_> {
                             "write `type=delta`; sinks that write files replace the whole output"
                         }
                     };
-                    self.report(value.place, message, help);
+                    self.report(value.span, message, help);
                 }
                 mode
             }
             (Some(_), value) => {
                 let names = quoted_list(&SinkMode::ALL.map(|(name, _)| name.to_owned()));
-                let (text, place) = value.map_or_else(
+                let (text, span) = value.map_or_else(
                     || (String::new(), self.tag.clone()),
-                    |value| (value.text, value.place),
+                    |value| (value.text, value.span),
                 );
                 self.report(
-                    place,
+                    span,
                     format!("unknown mode `{text}`"),
                     &format!("the modes are {names}"),
                 );
@@ -616,7 +618,7 @@ impl EndpointArguments<'_, '_> {
                 .cloned()
             {
                 self.report(
-                    value.place,
+                    value.span,
                     format!("`{name}=` needs {needed}"),
                     &format!("add it, or remove `{name}=`"),
                 );
@@ -625,12 +627,8 @@ impl EndpointArguments<'_, '_> {
     }
 
     /// Reports what cannot be combined with `partition=`.
-    fn check_partition(&mut self, format: &Format) {
-        let Some(place) = self
-            .values
-            .get("partition")
-            .map(|value| value.place.clone())
-        else {
+    fn check_partition(&mut self, format: &StorageFormat) {
+        let Some(span) = self.values.get("partition").map(|value| value.span.clone()) else {
             return;
         };
 
@@ -640,7 +638,7 @@ impl EndpointArguments<'_, '_> {
                 "`partition=` needs files or a Delta table",
                 "write `type=delta`, or remove `partition=`",
             ),
-            Format::Csv(Csv { header: false, .. }) => (
+            StorageFormat::Csv(CsvDialect { header: false, .. }) => (
                 "`partition=` needs a header, which tells readers the columns that the files have",
                 "remove `header=false`",
             ),
@@ -655,7 +653,7 @@ impl EndpointArguments<'_, '_> {
             _ => return,
         };
 
-        self.report(place, message.to_owned(), help);
+        self.report(span, message.to_owned(), help);
     }
 
     /// Reports arguments that the connector does not have.
@@ -702,13 +700,13 @@ impl EndpointArguments<'_, '_> {
         }
 
         let names: Vec<String> = known.iter().map(|name| (*name).to_owned()).collect();
-        let unknown: Vec<(String, Place)> = self
+        let unknown: Vec<(String, DiagnosticSpan)> = self
             .values
             .iter()
             .filter(|(key, _)| !known.contains(&key.as_str()))
-            .map(|(key, value)| (key.clone(), value.place.clone()))
+            .map(|(key, value)| (key.clone(), value.span.clone()))
             .collect();
-        for (key, place) in unknown {
+        for (key, span) in unknown {
             let help = match super::shapes::own_name(&key)
                 .filter(|own| known.contains(own))
                 .or_else(|| nearest(&key, &names))
@@ -719,7 +717,7 @@ impl EndpointArguments<'_, '_> {
                 }
                 None => format!("`{ty}` takes {}", names.join(", ")),
             };
-            self.report(place, format!("`{ty}` has no argument `{key}=`"), &help);
+            self.report(span, format!("`{ty}` has no argument `{key}=`"), &help);
         }
     }
 }

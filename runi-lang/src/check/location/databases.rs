@@ -4,11 +4,11 @@ use super::arguments::EndpointArguments;
 use super::{EndpointArgument, SinkMode};
 use crate::check::interval::of_any_interval;
 use runi_model::glob::is_glob;
-use runi_model::ir::{Format, Location, POSTGRES, System, scheme};
+use runi_model::ir::{DataLocation, DatabaseSystem, POSTGRES, StorageFormat, scheme};
 
 impl EndpointArguments<'_, '_> {
     /// `table=` of the database of `connection=`, or of the file at `path=`.
-    pub(super) fn table_of(&mut self, system: System) -> Option<Location> {
+    pub(super) fn table_of(&mut self, system: DatabaseSystem) -> Option<DataLocation> {
         let table = self.required("table", "name the table: `table=orders`")?;
         if system.table(&table.text).is_none() {
             let help = if system.has_schemas() {
@@ -20,7 +20,7 @@ impl EndpointArguments<'_, '_> {
                 "{help}; a name with a dot needs double quotes, and Runi's own tables start with `runi_`"
             );
             self.report(
-                table.place,
+                table.span,
                 format!("`{}` is not a valid table name", table.text),
                 &help,
             );
@@ -38,7 +38,7 @@ impl EndpointArguments<'_, '_> {
         )?;
         if scheme(&path.text).is_some() {
             self.report(
-                path.place,
+                path.span,
                 format!("a file of {system} must be on the local disk"),
                 "write a path instead of the address",
             );
@@ -46,7 +46,7 @@ impl EndpointArguments<'_, '_> {
         }
 
         self.check_fixed(&path)?;
-        Location::in_file(system, &self.check_path(path)?, &table.text)
+        DataLocation::in_file(system, &self.check_path(path)?, &table.text)
     }
 
     /// Reports a value that stands for several files or tables.
@@ -56,7 +56,7 @@ impl EndpointArguments<'_, '_> {
         }
         let help = "remove the pattern or the interval; with `mode=append`, one table has the rows of all intervals";
         self.report(
-            value.place.clone(),
+            value.span.clone(),
             format!("`{}` must name one file or table", value.text),
             help,
         );
@@ -65,7 +65,7 @@ impl EndpointArguments<'_, '_> {
 
     /// Reports a connection to another system than `type=` says.
     pub(super) fn check_system(&mut self, connection: &EndpointArgument, url: &str) -> Option<()> {
-        let found = System::of_url(url).map_or(POSTGRES, System::name);
+        let found = DatabaseSystem::of_url(url).map_or(POSTGRES, DatabaseSystem::name);
         let ty = self.values.get("type")?.text.clone();
         if ty == found {
             return Some(());
@@ -75,7 +75,7 @@ impl EndpointArguments<'_, '_> {
             connection.text
         );
         self.report(
-            connection.place.clone(),
+            connection.span.clone(),
             message,
             &format!("write `type={found}`, or name another connection"),
         );
@@ -83,13 +83,13 @@ impl EndpointArguments<'_, '_> {
     }
 
     /// Reports a mode that the system cannot hold.
-    pub(super) fn check_database_mode(&mut self, format: &Format, mode: SinkMode) {
-        if let (Format::Database { system, .. }, SinkMode::History, Some(value)) =
+    pub(super) fn check_database_mode(&mut self, format: &StorageFormat, mode: SinkMode) {
+        if let (StorageFormat::Database { system, .. }, SinkMode::History, Some(value)) =
             (format, mode, self.values.get("mode"))
         {
             let help = "write `mode=merge` to keep the last version of each row, or use `type=delta` or `type=postgres`";
             self.report(
-                value.place.clone(),
+                value.span.clone(),
                 format!("`mode=history` is not available for {system}"),
                 help,
             );

@@ -5,7 +5,7 @@ use super::{EndpointArgument, EndpointKind};
 use crate::workspace::manifest::is_secret_reference;
 use crate::workspace::plugin::DeclaredType;
 use runi_model::diagnostics::workspace::literal_secret;
-use runi_model::ir::{Format, Location, PLUGIN, Plugin, PluginType};
+use runi_model::ir::{DataLocation, PLUGIN, Plugin, PluginType, StorageFormat};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl<'a> EndpointArguments<'_, 'a> {
         plugin: &Arc<Plugin>,
         declared: &DeclaredType,
         ty: EndpointArgument,
-    ) -> Option<Location> {
+    ) -> Option<DataLocation> {
         let is_source = self.kind == EndpointKind::Source;
         if !(if is_source {
             declared.reads
@@ -43,7 +43,7 @@ impl<'a> EndpointArguments<'_, 'a> {
                 "use another type, or add this to the plugin and write `{verb} = true` in its `Plugin.toml`"
             );
             self.report(
-                ty.place,
+                ty.span,
                 format!(
                     "`{}` of the plugin `{}` cannot {verb}",
                     ty.text, plugin.name
@@ -65,7 +65,7 @@ impl<'a> EndpointArguments<'_, 'a> {
             .iter()
             .filter(|(_, value)| !is_secret_reference(&value.text))
         {
-            self.ctx.emit(literal_secret(value.place.clone(), name));
+            self.ctx.emit(literal_secret(value.span.clone(), name));
             self.is_valid = false;
         }
 
@@ -87,7 +87,7 @@ impl<'a> EndpointArguments<'_, 'a> {
             options: texts(options),
             secrets: texts(secrets),
         };
-        Some(Location::new(path, Format::Plugin(used)))
+        Some(DataLocation::new(path, StorageFormat::Plugin(used)))
     }
 
     /// The path becomes part of a local one if an environment has a location of its own for outputs.
@@ -104,7 +104,7 @@ impl<'a> EndpointArguments<'_, 'a> {
         {
             let help = "write names with `/` between them, such as `v2/customers`, and everything else as an option of the connector";
             self.report(
-                path.place,
+                path.span,
                 format!("`{}` is not a valid path for a connector", path.text),
                 help,
             );
@@ -133,7 +133,7 @@ impl<'a> EndpointArguments<'_, 'a> {
             .collect::<Vec<_>>()
         {
             self.report(
-                value.place,
+                value.span,
                 format!("`{}` is from a plugin, and cannot have `{name}=`", ty.text),
                 help,
             );
@@ -142,7 +142,7 @@ impl<'a> EndpointArguments<'_, 'a> {
         if self.kind == EndpointKind::Sink && self.ctx.is_stream.get() {
             let help = "write the rows to a table, and use the plugin in a scenario that reads it";
             self.report(
-                ty.place.clone(),
+                ty.span.clone(),
                 format!(
                     "a stream cannot write to `{}`, which is from a plugin",
                     ty.text

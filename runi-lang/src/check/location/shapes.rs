@@ -5,8 +5,8 @@ use super::arguments::EndpointArguments;
 use encoding_rs::{Encoding, UTF_8};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{
-    Ambiguous, CellRange, DateOrder, FixedColumn, FixedWidth, Format, Location, Merged, Notation,
-    Shape, Sheet, UTF_8_SIG, UTF_16,
+    AmbiguousTime, CellRange, DataLocation, DateOrder, FileOptions, FixedColumn, FixedWidth,
+    MergedCells, SheetOptions, StorageFormat, UTF_8_SIG, UTF_16, ValueNotation,
 };
 
 const FILE: &[&str] = &["filename", "file_modified"];
@@ -24,7 +24,7 @@ const WRITTEN: &[&str] = &["encoding", "decimal_separator"];
 /// The most rows that a header can have.
 const MAX_HEADER: u8 = 9;
 
-/// The arguments of a type that go into its [`Shape`].
+/// The arguments of a type that go into its [`FileOptions`].
 pub(super) fn names(kind: EndpointKind, ty: &str) -> Vec<&'static str> {
     let groups: &[&[&str]] = match (kind, ty) {
         (EndpointKind::Sink, "csv") => &[WRITTEN],
@@ -66,7 +66,7 @@ impl EndpointArguments<'_, '_> {
         let parsed = parse(&value.text);
         if parsed.is_none() {
             self.report(
-                value.place,
+                value.span,
                 format!("`{}` is not a valid value of `{key}=`", value.text),
                 help,
             );
@@ -86,12 +86,12 @@ impl EndpointArguments<'_, '_> {
     }
 
     fn report_at(&mut self, key: &str, message: String, help: &str) {
-        let place = self
+        let span = self
             .values
             .get(key)
-            .map_or(self.tag, |value| &value.place)
+            .map_or(self.tag, |value| &value.span)
             .clone();
-        self.report(place, message, help);
+        self.report(span, message, help);
     }
 
     /// The path of a type that can only be read.
@@ -104,7 +104,7 @@ impl EndpointArguments<'_, '_> {
         self.path()
     }
 
-    pub(super) fn spreadsheet(&mut self) -> Option<Location> {
+    pub(super) fn spreadsheet(&mut self) -> Option<DataLocation> {
         let path = self.source_path("spreadsheet")?;
 
         let rows = |text: &str| match text {
@@ -114,12 +114,12 @@ impl EndpointArguments<'_, '_> {
         };
         let ranges = "write the first and the last cell, such as `\"B3:F20\"`; `\"B3:F\"` has all rows below, and `\"B3\"` also all columns";
         let merged = [
-            ("labels", Merged::Labels),
-            ("fill", Merged::Fill),
-            ("first", Merged::First),
+            ("labels", MergedCells::Labels),
+            ("fill", MergedCells::Fill),
+            ("first", MergedCells::First),
         ];
 
-        let sheet = Sheet {
+        let sheet = SheetOptions {
             name: self.parsed("sheet", "write the name on the tab of the sheet", |name| {
                 (!name.is_empty()).then(|| name.to_owned())
             }),
@@ -133,14 +133,16 @@ impl EndpointArguments<'_, '_> {
                     rows,
                 )
                 .unwrap_or(1),
-            merged: self.choice("merged", &merged).unwrap_or(Merged::Labels),
+            merged: self
+                .choice("merged", &merged)
+                .unwrap_or(MergedCells::Labels),
             stop_at_empty: self.boolean("stop_at_empty", false),
             nulls: self.nulls(),
         };
-        Some(Location::new(path, Format::Spreadsheet(sheet)))
+        Some(DataLocation::new(path, StorageFormat::Spreadsheet(sheet)))
     }
 
-    pub(super) fn fixed_width(&mut self) -> Option<Location> {
+    pub(super) fn fixed_width(&mut self) -> Option<DataLocation> {
         const WIDTHS: &str =
             "write the number of characters of each field, such as `widths=\"6, 20, 8\"`";
         const COLUMNS: &str = "write the first and the last character of each field once, from 1: `columns=\"id 1-6, name 7-26\"`";
@@ -167,11 +169,11 @@ impl EndpointArguments<'_, '_> {
             nulls: self.nulls(),
             compression: self.compression(&path),
         };
-        Some(Location::new(path, Format::FixedWidth(format)))
+        Some(DataLocation::new(path, StorageFormat::FixedWidth(format)))
     }
 
     /// Adds the shape. Arguments that the type does not have are reported later.
-    pub(super) fn with_shape(&mut self, location: Location) -> Location {
+    pub(super) fn with_shape(&mut self, location: DataLocation) -> DataLocation {
         let own = names(self.kind, location.format.name());
         let all = std::mem::take(&mut self.values);
         self.values = all
@@ -189,12 +191,12 @@ impl EndpointArguments<'_, '_> {
             .cloned()
             .filter(|_| all.contains_key("on") && self.kind == EndpointKind::Sink)
             && shape
-                != (Shape {
+                != (FileOptions {
                     encoding: shape
                         .encoding
                         .clone()
                         .filter(|name| name.starts_with("utf-")),
-                    ..Shape::default()
+                    ..FileOptions::default()
                 })
         {
             let message =
@@ -207,13 +209,13 @@ impl EndpointArguments<'_, '_> {
         }
 
         self.values = all;
-        Location {
+        DataLocation {
             shape: Box::new(shape),
             ..location
         }
     }
 
-    fn shape(&mut self) -> Shape {
+    fn shape(&mut self) -> FileOptions {
         let encodings = "write a name such as `\"windows-1252\"`, `\"latin-1\"`, `\"utf-16\"`, `\"shift_jis\"` or `\"utf-8-sig\"`";
         let roots = "write the keys that lead to the records, such as `root=\"data.items\"`, or `root=\"$\"` for the whole document";
 
@@ -233,7 +235,7 @@ impl EndpointArguments<'_, '_> {
             Some(if name == "true" { key.to_owned() } else { name })
         };
 
-        Shape {
+        FileOptions {
             filename: field("filename"),
             file_modified: field("file_modified"),
             encoding: self.parsed("encoding", encodings, encoding).flatten(),
@@ -249,14 +251,14 @@ impl EndpointArguments<'_, '_> {
         }
     }
 
-    fn notation(&mut self) -> Notation {
+    fn notation(&mut self) -> ValueNotation {
         let ambiguous = [
             ("quarantine", None),
-            ("earlier", Some(Ambiguous::Earlier)),
-            ("later", Some(Ambiguous::Later)),
+            ("earlier", Some(AmbiguousTime::Earlier)),
+            ("later", Some(AmbiguousTime::Later)),
         ];
 
-        let notation = Notation {
+        let notation = ValueNotation {
             decimal_comma: self
                 .choice("decimal_separator", &[(".", false), (",", true)])
                 .unwrap_or(false),
@@ -302,7 +304,7 @@ impl EndpointArguments<'_, '_> {
             .map(str::to_owned)
             .collect();
         for format in &formats {
-            if let Some(problem) = Notation::format_problem(format, has_time) {
+            if let Some(problem) = ValueNotation::format_problem(format, has_time) {
                 let example = if has_time {
                     "%d.%m.%Y %H:%M:%S"
                 } else {
@@ -316,7 +318,7 @@ impl EndpointArguments<'_, '_> {
     }
 }
 
-/// The name of an encoding in a [`Shape`]. It also accepts Python's spellings, such as `latin-1` and `utf_16_le`.
+/// The name of an encoding in a [`FileOptions`]. It also accepts Python's spellings, such as `latin-1` and `utf_16_le`.
 fn encoding(label: &str) -> Option<Option<String>> {
     let dashed = label.to_ascii_lowercase().replace('_', "-");
     let bare = dashed.replace('-', "");

@@ -3,11 +3,11 @@
 use super::arguments::EndpointArguments;
 use super::{EndpointKind, SinkMode};
 use runi_model::diagnostics::nearest;
-use runi_model::ir::{Brokers, Location, MessageFormat, Topic};
+use runi_model::ir::{DataLocation, KafkaUrl, MessageFormat, TopicOptions};
 
 impl EndpointArguments<'_, '_> {
     /// `topic="orders"` at the brokers of `connection=`.
-    pub(super) fn topic(&mut self) -> Option<Location> {
+    pub(super) fn topic(&mut self) -> Option<DataLocation> {
         let environment = self.ctx.lookup.environment();
         let connection =
             self.required("connection", "name the brokers: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines")?;
@@ -18,11 +18,11 @@ impl EndpointArguments<'_, '_> {
             "`[env.{}.connections.{}]` in `Runi.toml`",
             environment.name, connection.text
         );
-        let Some(brokers) = found.and_then(|found| Brokers::parse(&found.url)) else {
+        let Some(brokers) = found.and_then(|found| KafkaUrl::parse(&found.url)) else {
             let of_kafka = environment
                 .connections
                 .iter()
-                .filter(|(_, other)| Brokers::parse(&other.url).is_some());
+                .filter(|(_, other)| KafkaUrl::parse(&other.url).is_some());
             let known: Vec<String> = of_kafka.map(|(name, _)| name.clone()).collect();
             let help = match nearest(&connection.text, &known) {
                 Some(near) => format!("did you mean `{near}`?"),
@@ -32,7 +32,7 @@ impl EndpointArguments<'_, '_> {
                 "the environment `{}` has no connection `{}` to Kafka",
                 environment.name, connection.text
             );
-            self.report(connection.place, message, &help);
+            self.report(connection.span, message, &help);
             return None;
         };
 
@@ -43,7 +43,7 @@ impl EndpointArguments<'_, '_> {
                 .find(|format| format.name() == value.text)
             else {
                 self.report(
-                    value.place,
+                    value.span,
                     format!("unknown format `{}`", value.text),
                     "the formats are `json`, `avro` and `protobuf`",
                 );
@@ -55,7 +55,7 @@ impl EndpointArguments<'_, '_> {
                     value.text
                 );
                 self.report(
-                    value.place,
+                    value.span,
                     message,
                     &format!("add `registry = \"https://host:8081\"` under {section}"),
                 );
@@ -72,7 +72,7 @@ impl EndpointArguments<'_, '_> {
             let message =
                 "a topic cannot be the quarantine, because an erasure could not remove its records"
                     .to_owned();
-            self.report(on.place, message, "write `type=delta, mode=append`");
+            self.report(on.span, message, "write `type=delta, mode=append`");
         }
 
         if let Some(partition) = self
@@ -82,14 +82,14 @@ impl EndpointArguments<'_, '_> {
             .cloned()
         {
             self.report(
-                partition.place,
+                partition.span,
                 "the key of a message chooses its partition".to_owned(),
                 "write `key=` in place of `partition=`",
             );
         }
 
         let key = self.values.get("key").map(|key| key.text.clone());
-        let location = Topic {
+        let location = TopicOptions {
             connection: connection.text,
             format,
             key,
@@ -98,7 +98,7 @@ impl EndpointArguments<'_, '_> {
         if location.is_none() {
             let help = "use at most 249 letters, digits, `.`, `_` and `-`";
             self.report(
-                name.place,
+                name.span,
                 format!("`{}` is not a valid name for a topic", name.text),
                 help,
             );
@@ -122,7 +122,7 @@ impl EndpointArguments<'_, '_> {
                 let help = format!(
                     "remove `{name}=`; with `key=`, a compacted topic keeps the last message of each key"
                 );
-                self.report(value.place, message, &help);
+                self.report(value.span, message, &help);
                 break;
             }
         }

@@ -76,7 +76,7 @@ impl Lexer<'_> {
         if bracket >= self.reported_until && !self.problems.iter().any(is_quote_after) {
             let found = self.text.as_bytes().get(bracket).copied().unwrap_or(b'(');
             self.problem(
-                |place| codes::unclosed_bracket(place, char::from(found)),
+                |span| codes::unclosed_bracket(span, char::from(found)),
                 bracket,
                 1,
             );
@@ -166,7 +166,7 @@ impl Lexer<'_> {
             None => {
                 let len = self.current_line().trim_end_matches(is_blank).len();
                 self.problem(
-                    |place| codes::unclosed_quote(place, char::from(quote)),
+                    |span| codes::unclosed_quote(span, char::from(quote)),
                     start,
                     len,
                 );

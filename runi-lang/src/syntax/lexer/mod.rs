@@ -17,7 +17,7 @@ use super::kind::SyntaxKind;
 use super::problem::SyntaxProblem;
 use super::text::without_comment;
 use rowan::{TextRange, TextSize};
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::syntax as codes;
 
 /// Covers `len` bytes from `start`.
@@ -133,10 +133,15 @@ impl<'a> Lexer<'a> {
         self.push(kind, len, line_start);
     }
 
-    fn problem(&mut self, build: impl FnOnce(Place) -> Diagnostic, start: usize, len: usize) {
+    fn problem(
+        &mut self,
+        build: impl FnOnce(DiagnosticSpan) -> Diagnostic,
+        start: usize,
+        len: usize,
+    ) {
         let range = TextRange::at(TextSize::new(offset(start)), TextSize::new(offset(len)));
         self.problems
-            .push(SyntaxProblem::new(build(Place::range("", range))));
+            .push(SyntaxProblem::new(build(DiagnosticSpan::range("", range))));
     }
 
     fn blanks(&mut self) {
@@ -219,7 +224,7 @@ impl<'a> Lexer<'a> {
         }
         if let Some((kind, len, keyword)) = words::misspelled_keyword(rest, self.kind) {
             self.problem(
-                |place| codes::misspelled_keyword(place, keyword),
+                |span| codes::misspelled_keyword(span, keyword),
                 self.pos,
                 len,
             );
@@ -227,7 +232,7 @@ impl<'a> Lexer<'a> {
         }
         let (kind, len, keyword) = words::keyword_without_colon(rest, self.kind)?;
         self.problem(
-            |place| codes::keyword_without_colon(place, keyword),
+            |span| codes::keyword_without_colon(span, keyword),
             self.pos,
             len,
         );

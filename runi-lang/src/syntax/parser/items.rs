@@ -30,7 +30,7 @@ impl Parser<'_> {
                             _ => "put it below the item that it describes",
                         };
                         self.problem(
-                            |place| codes::misplaced_tag(place, tag, help),
+                            |span| codes::misplaced_tag(span, tag, help),
                             self.range_of(Some(token)),
                         );
                         self.tag(SyntaxKind::Root);
@@ -57,9 +57,7 @@ impl Parser<'_> {
         const HELP: &str = "move `Examples:` below the `Step:` or `Scenario:` that it belongs to";
         let range = self.range_of(self.next());
         self.problem(
-            |place| {
-                codes::unexpected_text(place, "`Examples:` outside of a step or scenario", HELP)
-            },
+            |span| codes::unexpected_text(span, "`Examples:` outside of a step or scenario", HELP),
             range,
         );
         self.examples();
@@ -75,7 +73,7 @@ impl Parser<'_> {
         if is_wrong_file {
             let token = self.next();
             let word = token.map_or("", |token| self.token_text(token));
-            self.problem(|place| codes::wrong_file(place, word), self.range_of(token));
+            self.problem(|span| codes::wrong_file(span, word), self.range_of(token));
         }
         self.take();
         match keyword {

@@ -11,7 +11,7 @@ use super::lexer::{LexedToken, lex};
 use super::problem::SyntaxProblem;
 use super::{FileKind, ParsedTree};
 use rowan::{GreenNodeBuilder, TextRange, TextSize};
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::syntax as codes;
 
 /// At most this many problems are reported per file; the rest are counted.
@@ -55,7 +55,7 @@ pub fn parse(text: &str, kind: FileKind) -> ParsedTree {
     problems.sort_by_key(|problem| (problem.range().start(), problem.range().end()));
     if unreported > 0 {
         problems.push(SyntaxProblem::new(codes::too_many_problems(
-            Place::file(""),
+            DiagnosticSpan::file(""),
             unreported,
         )));
     }
@@ -213,13 +213,13 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn problem(&mut self, build: impl FnOnce(Place) -> Diagnostic, range: TextRange) {
+    fn problem(&mut self, build: impl FnOnce(DiagnosticSpan) -> Diagnostic, range: TextRange) {
         if self.problems.len() >= MAX_PROBLEMS {
             self.unreported += 1;
             return;
         }
         self.problems
-            .push(SyntaxProblem::new(build(Place::range("", range))));
+            .push(SyntaxProblem::new(build(DiagnosticSpan::range("", range))));
     }
 
     /// The range of a token; for `None`, the end of the text.
@@ -241,7 +241,7 @@ impl<'a> Parser<'a> {
 
     /// Reports that something is missing here.
     fn missing(&mut self, what: &str, help: &str) {
-        self.problem(|place| codes::expected(place, what, help), self.gap());
+        self.problem(|span| codes::expected(span, what, help), self.gap());
     }
 
     /// Like [`Parser::unexpected`], but reports consecutive lines once.
@@ -268,7 +268,7 @@ impl<'a> Parser<'a> {
             }
         }
         self.finish();
-        self.problem(|place| codes::unexpected_text(place, what, help), range);
+        self.problem(|span| codes::unexpected_text(span, what, help), range);
     }
 
     /// Puts the next token into a node of its own.
@@ -295,7 +295,7 @@ impl<'a> Parser<'a> {
             let next = self.next_within(one_line);
             if let Some(tag) = next.filter(|token| self.is_tag_in_sql(*token)) {
                 let text = self.token_text(tag);
-                self.problem(|place| codes::not_in_sql(place, text), self.range_of(next));
+                self.problem(|span| codes::not_in_sql(span, text), self.range_of(next));
                 continue;
             }
             if Self::ends_body(next) || self.tag_without_at().is_some() {

@@ -134,7 +134,7 @@ impl Parser<'_> {
             .get(usize::from(range.start())..usize::from(range.end()))
             .unwrap_or_default();
         self.problem(
-            |place| codes::arguments_without_brackets(place, tag, text),
+            |span| codes::arguments_without_brackets(span, tag, text),
             range,
         );
         true
@@ -196,9 +196,9 @@ impl Parser<'_> {
                     if word != "when" {
                         let range = self.range_of(Some(token));
                         self.problem(
-                            |place| {
+                            |span| {
                                 codes::unexpected_text(
-                                    place,
+                                    span,
                                     "unexpected text after the tag",
                                     "did you mean `when`?",
                                 )

@@ -54,9 +54,9 @@ impl Parser<'_> {
         self.finish();
         let range = open.cover(self.gap());
         self.problem(
-            |place| {
+            |span| {
                 codes::unexpected_text(
-                    place,
+                    span,
                     "square brackets after a type",
                     "replace them with parentheses: `enum(a, b)`",
                 )

@@ -3,8 +3,9 @@
 use super::UnwritablePart;
 use super::text::{data_type, docstring, is_ident, name, quoted, value, value_with};
 use runi_model::contract::{
-    Accept, Compatibility, Contract, DriftPolicy, Duplicates, Field, FieldRules, Freshness,
-    History, Key, Mask, OnFail, Owner, Reference, Renamed, Rule, Sensitivity, ValueRange,
+    AcceptedChange, Compatibility, CompatibilityHistory, Contract, ContractOwner, ContractRule,
+    DriftPolicy, DuplicatePolicy, Field, FieldRules, ForeignKey, Freshness, Mask, OnFail,
+    RenamedField, Sensitivity, UniqueKey, ValueRange,
 };
 use std::fmt::Write as _;
 
@@ -43,7 +44,7 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
         head.push(docstring(at, doc)?);
     }
     head.extend(version.map(|version| format!("@version({version})")));
-    if let Some(Owner { name, contact }) = owner {
+    if let Some(ContractOwner { name, contact }) = owner {
         let at = format!("{at} @owner");
         let contact = contact
             .as_ref()
@@ -94,9 +95,9 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
 /// The tags below the fields that constrain rows.
 fn constraint_tags(
     at: &str,
-    keys: &[Key],
-    rules: &[Rule],
-    references: &[Reference],
+    keys: &[UniqueKey],
+    rules: &[ContractRule],
+    references: &[ForeignKey],
     freshness: Option<&Freshness>,
 ) -> Result<Vec<String>, UnwritablePart> {
     let mut tags: Vec<String> = Vec::new();
@@ -110,7 +111,7 @@ fn constraint_tags(
         tags.push(rule_tag(at, rule)?);
     }
 
-    for Reference {
+    for ForeignKey {
         column,
         contract,
         target,
@@ -140,12 +141,12 @@ fn constraint_tags(
 /// The tags below the fields that describe how the contract has evolved.
 fn evolution_tags(
     at: &str,
-    renamed: &[Renamed],
+    renamed: &[RenamedField],
     reserved: &[String],
-    accepted: &[Accept],
+    accepted: &[AcceptedChange],
 ) -> Result<Vec<String>, UnwritablePart> {
     let mut tags = Vec::new();
-    for Renamed { from, to, until } in renamed {
+    for RenamedField { from, to, until } in renamed {
         let to = format!("to={}", value(at, to)?);
         tags.push(tag(
             "renamed_from",
@@ -161,7 +162,7 @@ fn evolution_tags(
         tags.push(tag("reserved", list(at, reserved)?));
     }
 
-    for Accept {
+    for AcceptedChange {
         rule,
         on,
         until,
@@ -213,15 +214,15 @@ fn on_fail_arg(on_fail: Option<OnFail>) -> Option<String> {
 /// The arguments of a key after its columns.
 fn key_args(
     at: &str,
-    Key {
+    UniqueKey {
         columns: _,
         primary: _,
         duplicates,
         order,
         on_fail,
-    }: &Key,
+    }: &UniqueKey,
 ) -> Result<[Option<String>; 3], UnwritablePart> {
-    let duplicates = (*duplicates != Duplicates::default())
+    let duplicates = (*duplicates != DuplicatePolicy::default())
         .then(|| format!("duplicates={}", duplicates.as_str()));
     let order = order
         .as_ref()
@@ -239,8 +240,8 @@ fn compatibility_tag(
     }
     let Compatibility { mode, history } = compatibility;
     let history = match history {
-        History::Last => None,
-        History::Transitive | History::Since(_) => Some(format!(
+        CompatibilityHistory::Last => None,
+        CompatibilityHistory::Transitive | CompatibilityHistory::Since(_) => Some(format!(
             "history={}",
             value_with(at, &history.to_string(), &[':', '/'])?
         )),
@@ -274,8 +275,8 @@ fn drift_tag(drift: &DriftPolicy) -> Option<String> {
     Some(tag("drift", args))
 }
 
-fn rule_tag(at: &str, rule: &Rule) -> Result<String, UnwritablePart> {
-    let Rule {
+fn rule_tag(at: &str, rule: &ContractRule) -> Result<String, UnwritablePart> {
+    let ContractRule {
         title,
         sql,
         on_fail,

@@ -69,7 +69,7 @@ pub fn file(contracts: &[Contract]) -> Result<String, UnwritablePart> {
         None => Ok(text),
         Some(problem) => {
             let line = problem
-                .place
+                .span
                 .text_range()
                 .and_then(|range| text.get(..usize::from(range.start())));
             let line = line.map_or(0, |before| before.matches('\n').count());

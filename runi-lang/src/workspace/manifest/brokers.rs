@@ -1,10 +1,10 @@
 //! A connection to the Kafka brokers, and to their schema registry.
 
-use super::Connection;
+use super::ConnectionConfig;
 use super::read::read_reference;
 use crate::workspace::toml_reader::{TomlReader, TomlValue};
 use runi_model::diagnostics::workspace as problems;
-use runi_model::ir::{Brokers, KAFKA, has_password, scheme};
+use runi_model::ir::{KAFKA, KafkaUrl, has_password, scheme};
 use toml::de::DeTable;
 
 const WANTED: &str = "an address such as `kafka://one:9092,two:9092` or `kafka://user@host:9093?sasl=scram-sha-512&tls=true`";
@@ -20,7 +20,7 @@ pub(super) fn read(
     reader: &mut TomlReader<'_>,
     settings: &DeTable<'_>,
     url: &TomlValue<'_>,
-) -> Option<Connection> {
+) -> Option<ConnectionConfig> {
     reader.only(
         settings,
         "a connection to Kafka",
@@ -28,7 +28,7 @@ pub(super) fn read(
     );
 
     let text = url.get_ref().as_str()?;
-    let brokers = Brokers::parse(text);
+    let brokers = KafkaUrl::parse(text);
     match &brokers {
         Some(brokers) => check_login(reader, settings, url, brokers.user.is_some(), "password"),
         None => reader.wrong(url, "url", WANTED),
@@ -57,7 +57,7 @@ pub(super) fn read(
 
     let [password, registry_password] =
         ["password", "registry_password"].map(|key| read_reference(reader, settings, key));
-    brokers.map(|_| Connection {
+    brokers.map(|_| ConnectionConfig {
         url: text.to_owned(),
         password,
         registry,
@@ -73,20 +73,18 @@ fn check_login(
     has_user: bool,
     key: &str,
 ) {
-    let place = reader.place(url);
+    let span = reader.span(url);
     if url.get_ref().as_str().is_some_and(has_password) {
         let help = format!(
             "remove it from the address, and add `{key} = \"secret://…\"`, whose source `[env.NAME.secrets]` names"
         );
-        let mut problem = problems::password_in_url(place).with_help(help);
+        let mut problem = problems::password_in_url(span).with_help(help);
         "the address must not contain the password".clone_into(&mut problem.message);
         reader.problems.push(problem);
     } else if has_user && !settings.contains_key(key) {
-        reader.problems.push(problems::missing_key(
-            place,
-            key,
-            "a connection with a user",
-        ));
+        reader
+            .problems
+            .push(problems::missing_key(span, key, "a connection with a user"));
     } else if !has_user && settings.contains_key(key) {
         reader.wrong(
             url,

@@ -1,8 +1,8 @@
 //! Reads `[compatibility]` in `Runi.toml`: the defaults for contracts, and the levels of the rules.
 
 use crate::workspace::toml_reader::TomlReader;
-use runi_model::compatibility::{CompatibilitySettings, Level, rules};
-use runi_model::contract::{Accept, CompatibilityMode};
+use runi_model::compatibility::{CompatibilitySettings, RuleLevel, rules};
+use runi_model::contract::{AcceptedChange, CompatibilityMode};
 use runi_model::diagnostics::workspace as problems;
 use toml::de::{DeTable, DeValue};
 
@@ -40,15 +40,18 @@ pub(super) fn read(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Compatibi
             let Some(rule) = rules::find(name) else {
                 let known: Vec<&str> = rules::all().flat_map(|rule| [rule.id, rule.name]).collect();
                 reader.problems.push(problems::unknown_key(
-                    reader.place(key),
+                    reader.span(key),
                     name,
                     "`[compatibility.rules]`",
                     &known,
                 ));
                 continue;
             };
-            let Some(level) = reader.level(value, name, [Level::Deny, Level::Warn, Level::Allow])
-            else {
+            let Some(level) = reader.level(
+                value,
+                name,
+                [RuleLevel::Deny, RuleLevel::Warn, RuleLevel::Allow],
+            ) else {
                 continue;
             };
             settings.levels.insert(rule.id.to_owned(), level);
@@ -60,7 +63,7 @@ pub(super) fn read(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Compatibi
 }
 
 /// Reads `[[compatibility.accept]]`: accepted changes of the settings, each with a reason, a responsible person and a last day.
-fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<Accept> {
+fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<AcceptedChange> {
     let Some(value) = table.get("accept") else {
         return Vec::new();
     };
@@ -99,7 +102,7 @@ fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<Accept> {
             Ok(day) => {
                 let (rule, because, by) =
                     (rule.into_inner(), because.into_inner(), by.into_inner());
-                accepted.push(Accept {
+                accepted.push(AcceptedChange {
                     rule,
                     on,
                     until: day,

@@ -3,14 +3,14 @@
 use super::read::read_reference;
 use crate::workspace::toml_reader::TomlReader;
 use runi_model::diagnostics::workspace as problems;
-use runi_model::ir::{System, database, has_password, scheme};
+use runi_model::ir::{DatabaseSystem, database, has_password, scheme};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use toml::de::DeTable;
 
 /// A database and how to log in.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Connection {
+pub struct ConnectionConfig {
     /// Such as `postgres://user@host:5432/database?sslmode=require`, without a password.
     pub url: String,
     /// The reference of the secret that is the password.
@@ -23,7 +23,7 @@ pub struct Connection {
     pub registry_password: Option<String>,
 }
 
-impl Connection {
+impl ConnectionConfig {
     /// The references of its secrets.
     pub fn secrets(&self) -> impl Iterator<Item = &String> {
         self.password.iter().chain(&self.registry_password)
@@ -39,7 +39,7 @@ const WANTED_FOR_SNOWFLAKE: &str = "an address such as `snowflake://user@myorg-m
 pub(super) fn read(
     reader: &mut TomlReader<'_>,
     table: &DeTable<'_>,
-    known: &mut BTreeMap<String, Connection>,
+    known: &mut BTreeMap<String, ConnectionConfig>,
 ) {
     for (name, value) in table.iter() {
         let Some(settings) = reader.as_table(value, name.get_ref()) else {
@@ -58,7 +58,7 @@ pub(super) fn read(
         let Some(url) = reader.string(settings, "url") else {
             if !settings.contains_key("url") {
                 reader.problems.push(problems::missing_key(
-                    reader.place(value),
+                    reader.span(value),
                     "url",
                     "a connection",
                 ));
@@ -66,7 +66,7 @@ pub(super) fn read(
             continue;
         };
 
-        let connection = Connection {
+        let connection = ConnectionConfig {
             url: url.get_ref().clone(),
             password,
             registry: None,
@@ -76,10 +76,10 @@ pub(super) fn read(
         if has_password(&connection.url) {
             reader
                 .problems
-                .push(problems::password_in_url(reader.place(&url)));
+                .push(problems::password_in_url(reader.span(&url)));
         }
         if database(&connection.url).is_none() {
-            let is_snowflake = scheme(&connection.url) == Some(System::Snowflake.name());
+            let is_snowflake = scheme(&connection.url) == Some(DatabaseSystem::Snowflake.name());
             reader.wrong(
                 &url,
                 "url",

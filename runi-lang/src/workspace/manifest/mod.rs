@@ -12,20 +12,23 @@ mod stores;
 mod trust;
 mod variables;
 
-pub use connections::Connection;
+pub use connections::ConnectionConfig;
 pub use packages::{PACKAGES, PackageSource, is_package_name};
 pub use plugins::{PLUGINS, PluginSettings};
-pub use read::{Reading, is_secret_reference, read};
+pub use read::{ParsedManifest, is_secret_reference, read};
 pub(super) use read::{read_inference, read_keys};
-pub use trust::{Identity, KeyOwner, Policy, Purpose, Requirement, Sigstore, TrustedKey};
+pub use trust::{
+    KeyOwner, KeylessIdentity, SignaturePurpose, SigstoreSettings, TrustRequirement, TrustSettings,
+    TrustedKey,
+};
 pub use variables::{WorkspaceVariable, WorkspaceVariables};
 
-use super::plugin::Installed;
+use super::plugin::InstalledPlugin;
 use super::processing::ProcessingDetails;
 use runi_model::compatibility::CompatibilitySettings;
-use runi_model::diagnostic::{Diagnostic, Place, Severity};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan, Severity};
 use runi_model::diagnostics::privacy::without_inference;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -40,13 +43,13 @@ pub const DEFAULT_ENCRYPTION_KEY: &str = "secret://workspace/encryption-key";
 pub const EDITIONS: &[&str] = &["2026"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Manifest {
+pub struct WorkspaceManifest {
     pub name: String,
     /// The edition of the language.
     pub edition: String,
     /// The common version of the workspace's contracts; `runi contract bump` raises it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<Version>,
+    pub version: Option<SemanticVersion>,
     /// The licence of its contracts and steps, as an SPDX expression.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub license: Option<String>,
@@ -73,9 +76,9 @@ pub struct Manifest {
     pub keys: BTreeMap<String, TrustedKey>,
     /// What must be signed about an artifact.
     #[serde(default)]
-    pub policy: Policy,
+    pub policy: TrustSettings,
     #[serde(default)]
-    pub sigstore: Sigstore,
+    pub sigstore: SigstoreSettings,
     /// The directory to which `runi publish` writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry: Option<String>,
@@ -84,7 +87,7 @@ pub struct Manifest {
     pub compatibility: CompatibilitySettings,
 }
 
-impl Default for Manifest {
+impl Default for WorkspaceManifest {
     fn default() -> Self {
         let dev = Environment::new(DEFAULT_ENVIRONMENT);
         Self {
@@ -103,15 +106,15 @@ impl Default for Manifest {
             packages: BTreeMap::new(),
             plugins: BTreeMap::new(),
             keys: BTreeMap::new(),
-            policy: Policy::default(),
-            sigstore: Sigstore::default(),
+            policy: TrustSettings::default(),
+            sigstore: SigstoreSettings::default(),
             registry: None,
             compatibility: CompatibilitySettings::default(),
         }
     }
 }
 
-impl Manifest {
+impl WorkspaceManifest {
     /// Applies the lint levels to a diagnostic. `None` when it is allowed.
     #[must_use]
     pub fn apply_lint(&self, diagnostic: &Diagnostic) -> Option<Diagnostic> {
@@ -134,8 +137,8 @@ impl Manifest {
 
     /// The manifest as a whole.
     #[must_use]
-    pub fn place() -> Place {
-        Place::file(FILE)
+    pub fn span() -> DiagnosticSpan {
+        DiagnosticSpan::file(FILE)
     }
 }
 
@@ -155,7 +158,7 @@ pub struct Environment {
     /// Alert targets by name. A target is a path or an http(s) address.
     pub alerts: BTreeMap<String, String>,
     /// Databases by name.
-    pub connections: BTreeMap<String, Connection>,
+    pub connections: BTreeMap<String, ConnectionConfig>,
     /// Variables such as `AWS_REGION`, which configure object stores. Some values are `secret://` references.
     pub stores: BTreeMap<String, String>,
     /// By `secret://` reference.
@@ -166,7 +169,7 @@ pub struct Environment {
     pub encryption_key: String,
     /// The plugins of the workspace. Only [`Workspace::environment`](super::Workspace::environment) has them, because it has read their files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub plugins: Vec<Installed>,
+    pub plugins: Vec<InstalledPlugin>,
 }
 
 /// Arguments that replace those of a tag, or are added to them.

@@ -3,7 +3,7 @@
 use crate::workspace::toml_reader::TomlReader;
 use runi_model::diagnostics::workspace as problems;
 use runi_model::ir::has_password;
-use runi_model::scalar::Version;
+use runi_model::scalar::SemanticVersion;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -119,7 +119,7 @@ impl PackageSource {
                 text.contains('@')
                     || text
                         .rsplit_once(':')
-                        .is_some_and(|(_, version)| version.parse::<Version>().is_ok())
+                        .is_some_and(|(_, version)| version.parse::<SemanticVersion>().is_ok())
             }
         }
     }
@@ -173,7 +173,7 @@ pub(super) fn read(
             (None, None) => {
                 if !package.contains_key("git") && !package.contains_key("artifact") {
                     reader.problems.push(problems::missing_key(
-                        reader.place(value),
+                        reader.span(value),
                         "git",
                         "a package",
                     ));

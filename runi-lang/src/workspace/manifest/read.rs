@@ -3,7 +3,7 @@
 //! Reading never fails. Each problem becomes a diagnostic with its exact location, and the rest is still used, so that a typo in `[env.prod]`
 //! does not hide the problems of a feature.
 
-use super::{EDITIONS, EndpointOverride, Environment, LintLevel, Manifest, SecretSource};
+use super::{EDITIONS, EndpointOverride, Environment, LintLevel, SecretSource, WorkspaceManifest};
 use super::{connections, packages, stores, trust, variables};
 use crate::workspace::files::leaves_workspace;
 use crate::workspace::processing::{self, ProcessingDetails};
@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 use toml::de::{DeTable, DeValue};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Reading {
+pub struct ParsedManifest {
     /// The settings that could be read.
-    pub manifest: Manifest,
+    pub manifest: WorkspaceManifest,
     /// Whether the file has a `name`. Otherwise, the manifest has the default one.
     pub has_name: bool,
     pub diagnostics: Vec<Diagnostic>,
@@ -30,9 +30,9 @@ pub struct Reading {
 
 /// `path` is used in diagnostics.
 #[must_use]
-pub fn read(path: &str, text: &str) -> Reading {
+pub fn read(path: &str, text: &str) -> ParsedManifest {
     let mut reader = TomlReader::new(path);
-    let mut manifest = Manifest::default();
+    let mut manifest = WorkspaceManifest::default();
     let mut rebinds = BTreeMap::new();
     let root = reader.parse(text);
 
@@ -75,7 +75,7 @@ pub fn read(path: &str, text: &str) -> Reading {
         .get("workspace")
         .and_then(|table| table.get_ref().as_table())
         .is_some_and(|table| table.contains_key("name"));
-    Reading {
+    ParsedManifest {
         manifest,
         has_name,
         diagnostics: reader.finish(),
@@ -83,7 +83,11 @@ pub fn read(path: &str, text: &str) -> Reading {
     }
 }
 
-fn read_workspace(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
+fn read_workspace(
+    reader: &mut TomlReader<'_>,
+    root: &DeTable<'_>,
+    manifest: &mut WorkspaceManifest,
+) {
     let Some(table) = reader.section(
         root,
         "workspace",
@@ -126,7 +130,7 @@ fn read_workspace(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mu
     );
 }
 
-fn read_paths(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
+fn read_paths(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut WorkspaceManifest) {
     let Some(table) = reader.section(
         root,
         "paths",
@@ -359,7 +363,7 @@ pub(super) fn read_reference(
     }
     reader
         .problems
-        .push(problems::literal_secret(reader.place(&value), key));
+        .push(problems::literal_secret(reader.span(&value), key));
     None
 }
 
@@ -392,7 +396,7 @@ fn read_secret(
         // A plain string is probably the secret itself, and the file is in git.
         reader
             .problems
-            .push(problems::literal_secret(reader.place(value), reference));
+            .push(problems::literal_secret(reader.span(value), reference));
         return None;
     };
 
@@ -413,7 +417,7 @@ fn read_secret(
     reader.or_wrong(only, value, reference, WANTED)
 }
 
-fn read_lints(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
+fn read_lints(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut WorkspaceManifest) {
     let Some(table) = reader.table(root, "lints") else {
         return;
     };
@@ -426,7 +430,7 @@ fn read_lints(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Ma
                 .flat_map(|code| [code.id, code.name])
                 .collect();
             reader.problems.push(problems::unknown_key(
-                reader.place(key),
+                reader.span(key),
                 name,
                 "`[lints]`",
                 &known,
@@ -541,7 +545,7 @@ base = { git = "https://example.com/base.git", tag = "v1" }
             panic!("{problems:?}")
         };
         assert_eq!(problem.code, "E0602");
-        let range = problem.place.text_range().unwrap();
+        let range = problem.span.text_range().unwrap();
         assert_eq!(&text[range], "nmae");
         assert_eq!(problem.fixes[0].edits[0].text, "name");
     }

@@ -38,7 +38,7 @@ pub(super) fn read(
         } else if is_secret && !is_secret_reference(text) {
             reader
                 .problems
-                .push(problems::literal_secret(reader.place(value), name));
+                .push(problems::literal_secret(reader.span(value), name));
         } else {
             known.insert(name.to_string(), text.clone());
         }

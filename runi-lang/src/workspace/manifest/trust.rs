@@ -22,13 +22,13 @@ pub struct TrustedKey {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
     /// What its signatures count for.
-    pub signs: BTreeSet<Purpose>,
+    pub signs: BTreeSet<SignaturePurpose>,
 }
 
 /// What a signature is for. A key on a machine that runs pipelines should not be able to sign what runs there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Purpose {
+pub enum SignaturePurpose {
     /// Artifacts that run.
     Artifacts,
     /// Artifacts whose contracts and steps another workspace uses.
@@ -37,7 +37,7 @@ pub enum Purpose {
     Outputs,
 }
 
-impl Purpose {
+impl SignaturePurpose {
     pub const ALL: [Self; 3] = [Self::Artifacts, Self::Packages, Self::Outputs];
     const EXPECTED: &str = "`artifacts`, `packages` or `outputs`";
 
@@ -51,7 +51,7 @@ impl Purpose {
     }
 }
 
-impl std::str::FromStr for Purpose {
+impl std::str::FromStr for SignaturePurpose {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Self::ALL
@@ -70,20 +70,20 @@ impl TrustedKey {
             until: None,
             revoked: None,
             replaced: false,
-            signs: Purpose::ALL.into(),
+            signs: SignaturePurpose::ALL.into(),
         }
     }
 
     /// What it may sign. `None` if it may sign everything.
     #[must_use]
     pub fn limits(&self) -> Option<Vec<&'static str>> {
-        (self.signs.len() < Purpose::ALL.len())
+        (self.signs.len() < SignaturePurpose::ALL.len())
             .then(|| self.signs.iter().map(|purpose| purpose.as_str()).collect())
     }
 
     /// Why its signatures do not count, such as `expired on 2026-01-01`. `None` if they do.
     #[must_use]
-    pub fn objection(&self, purpose: Purpose, today: Date) -> Option<String> {
+    pub fn objection(&self, purpose: SignaturePurpose, today: Date) -> Option<String> {
         match (self.revoked, self.until) {
             (Some(revoked), _) => Some(format!("was revoked on {revoked}")),
             (None, Some(until)) if until < today => Some(format!("expired on {until}")),
@@ -102,7 +102,7 @@ impl TrustedKey {
     }
 
     #[must_use]
-    pub fn identity(&self) -> Option<&Identity> {
+    pub fn identity(&self) -> Option<&KeylessIdentity> {
         match &self.owner {
             KeyOwner::Identity(identity) => Some(identity),
             KeyOwner::Key { .. } => None,
@@ -118,12 +118,12 @@ pub enum KeyOwner {
         /// In Base64, as `runi artifact keys generate` writes it.
         public: String,
     },
-    Identity(Identity),
+    Identity(KeylessIdentity),
 }
 
 /// Somebody without a key of their own, such as a workflow on GitHub. Sigstore certifies their signatures.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub struct KeylessIdentity {
     /// The address of a workflow with its branch or tag, or an email address. A `*` at the end stands for any branch or tag.
     pub identity: String,
     /// The address of the server that has confirmed the identity.
@@ -133,7 +133,7 @@ pub struct Identity {
     pub repository: Option<String>,
 }
 
-impl Identity {
+impl KeylessIdentity {
     /// The server that confirms the identities of workflows on GitHub.
     pub const GITHUB: &str = "https://token.actions.githubusercontent.com";
 
@@ -189,7 +189,7 @@ const WORKFLOWS: &str = "/.github/workflows/";
 
 /// The documents of a private Sigstore: paths, relative to this file. Without them, the public one certifies identities.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Sigstore {
+pub struct SigstoreSettings {
     /// Whose certificates, logs and timestamps count.
     pub trusted_root: Option<String>,
     /// The addresses of the services.
@@ -199,7 +199,7 @@ pub struct Sigstore {
 /// A statement that a trusted key must have signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Requirement {
+pub enum TrustRequirement {
     /// From which commit the artifact was built.
     Provenance,
     /// That its tests passed.
@@ -209,8 +209,8 @@ pub enum Requirement {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Policy {
-    pub require: BTreeSet<Requirement>,
+pub struct TrustSettings {
+    pub require: BTreeSet<TrustRequirement>,
     /// Whether files may differ from the commit.
     pub allow_uncommitted: bool,
     /// The SPDX ids of the licences that code may have. Empty if all are allowed.
@@ -218,10 +218,10 @@ pub struct Policy {
     pub licenses: Vec<String>,
 }
 
-impl Default for Policy {
+impl Default for TrustSettings {
     fn default() -> Self {
         Self {
-            require: BTreeSet::from([Requirement::Provenance, Requirement::Tests]),
+            require: BTreeSet::from([TrustRequirement::Provenance, TrustRequirement::Tests]),
             allow_uncommitted: false,
             licenses: Vec::new(),
         }
@@ -295,15 +295,15 @@ pub(super) fn read_keys(
 }
 
 /// A mistake never gives a key more rights.
-fn read_signs(reader: &mut TomlReader<'_>, settings: &DeTable<'_>) -> BTreeSet<Purpose> {
+fn read_signs(reader: &mut TomlReader<'_>, settings: &DeTable<'_>) -> BTreeSet<SignaturePurpose> {
     if !settings.contains_key("signs") {
-        return Purpose::ALL.into();
+        return SignaturePurpose::ALL.into();
     }
     let mut signs = BTreeSet::new();
     for value in reader.strings(settings, "signs").into_iter().flatten() {
-        match value.get_ref().parse::<Purpose>() {
+        match value.get_ref().parse::<SignaturePurpose>() {
             Ok(purpose) => signs.extend([purpose]),
-            Err(_) => reader.wrong(&value, "signs", Purpose::EXPECTED),
+            Err(_) => reader.wrong(&value, "signs", SignaturePurpose::EXPECTED),
         }
     }
     signs
@@ -318,7 +318,7 @@ fn read_public(
         if !settings.contains_key("public") {
             reader
                 .problems
-                .push(problems::missing_key(reader.place(key), "public", "a key"));
+                .push(problems::missing_key(reader.span(key), "public", "a key"));
         }
         return None;
     };
@@ -339,13 +339,14 @@ fn read_public(
 
 fn read_identity(reader: &mut TomlReader<'_>, settings: &DeTable<'_>) -> Option<KeyOwner> {
     let identity = reader.string(settings, "identity")?;
-    let issuer = reader
-        .string(settings, "issuer")
-        .map_or_else(|| Identity::GITHUB.to_owned(), toml::Spanned::into_inner);
+    let issuer = reader.string(settings, "issuer").map_or_else(
+        || KeylessIdentity::GITHUB.to_owned(),
+        toml::Spanned::into_inner,
+    );
     let repository = reader
         .string(settings, "repository")
         .map(toml::Spanned::into_inner);
-    let new = Identity {
+    let new = KeylessIdentity {
         identity: identity.get_ref().clone(),
         issuer,
         repository,
@@ -357,13 +358,13 @@ fn read_identity(reader: &mut TomlReader<'_>, settings: &DeTable<'_>) -> Option<
     Some(KeyOwner::Identity(new))
 }
 
-pub(super) fn read_sigstore(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Sigstore {
+pub(super) fn read_sigstore(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> SigstoreSettings {
     let Some(table) = reader.section(root, "sigstore", &["trusted_root", "signing_config"]) else {
-        return Sigstore::default();
+        return SigstoreSettings::default();
     };
     let [trusted_root, signing_config] = ["trusted_root", "signing_config"]
         .map(|key| reader.string(table, key).map(toml::Spanned::into_inner));
-    Sigstore {
+    SigstoreSettings {
         trusted_root,
         signing_config,
     }
@@ -384,8 +385,8 @@ fn read_date(reader: &mut TomlReader<'_>, key: &str, value: &TomlValue<'_>) -> O
     )
 }
 
-pub(super) fn read_policy(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Policy {
-    let mut policy = Policy::default();
+pub(super) fn read_policy(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> TrustSettings {
+    let mut policy = TrustSettings::default();
     let Some(table) = reader.section(
         root,
         "policy",
@@ -398,9 +399,9 @@ pub(super) fn read_policy(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Po
         policy.require.clear();
         for value in required {
             match value.get_ref().as_str() {
-                "provenance" => policy.require.extend([Requirement::Provenance]),
-                "tests" => policy.require.extend([Requirement::Tests]),
-                "changes" => policy.require.extend([Requirement::Changes]),
+                "provenance" => policy.require.extend([TrustRequirement::Provenance]),
+                "tests" => policy.require.extend([TrustRequirement::Tests]),
+                "changes" => policy.require.extend([TrustRequirement::Changes]),
                 _ => reader.wrong(&value, "require", "`provenance`, `tests` or `changes`"),
             }
         }
@@ -445,8 +446,8 @@ mod tests {
 
         assert_eq!(
             reading.manifest.policy,
-            Policy {
-                require: BTreeSet::from([Requirement::Tests]),
+            TrustSettings {
+                require: BTreeSet::from([TrustRequirement::Tests]),
                 allow_uncommitted: true,
                 licenses: Vec::new()
             }
@@ -468,7 +469,10 @@ mod tests {
         };
         assert_eq!(
             (identity.issuer.as_str(), identity.repository()),
-            (Identity::GITHUB, Some("https://github.com/acme/orders"))
+            (
+                KeylessIdentity::GITHUB,
+                Some("https://github.com/acme/orders")
+            )
         );
         assert_eq!(
             reading.manifest.sigstore.trusted_root.as_deref(),
@@ -479,7 +483,7 @@ mod tests {
     #[test]
     fn workflows_belong_to_a_repository() {
         let repository = |identity: &str| {
-            let identity = Identity {
+            let identity = KeylessIdentity {
                 identity: identity.to_owned(),
                 issuer: "https://issuer.example".to_owned(),
                 repository: None,

@@ -4,7 +4,7 @@ use crate::check::{LiteralError, parse_literal};
 use crate::lower::parse_type;
 use crate::workspace::toml_reader::{TomlReader, TomlValue};
 use runi_model::glob::MAX_PATH;
-use runi_model::sql::Binding;
+use runi_model::sql::SqlBinding;
 use runi_model::types::{DataType, TimeUnit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,8 +34,8 @@ impl WorkspaceVariable {
     }
 
     #[must_use]
-    pub fn binding(&self) -> Binding {
-        Binding::Value {
+    pub fn binding(&self) -> SqlBinding {
+        SqlBinding::Value {
             ty: self.ty.clone(),
             text: Some(self.text.clone()),
         }

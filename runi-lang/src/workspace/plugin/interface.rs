@@ -2,12 +2,12 @@
 
 use super::{DeclaredType, is_plain_path};
 use crate::lower::parse_type;
-use crate::workspace::files::Role;
+use crate::workspace::files::FileRole;
 use crate::workspace::toml_reader::{TomlReader, TomlValue};
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::plugins::invalid_plugin;
-use runi_model::ir::{ConnectorType, Gives, Program, Typed};
-use runi_model::scalar::Version;
+use runi_model::ir::{ConnectorType, PluginProgram, PluginReturn, TypedNames};
+use runi_model::scalar::SemanticVersion;
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
 use toml::Spanned;
@@ -36,13 +36,13 @@ const RESERVED: [&str; 15] = [
 ];
 
 pub(super) struct PluginInterface {
-    pub(super) program: Program,
+    pub(super) program: PluginProgram,
     /// The other files of the plugin, and where they are named.
-    pub(super) files: BTreeMap<String, Place>,
+    pub(super) files: BTreeMap<String, DiagnosticSpan>,
     pub(super) version: Option<String>,
     pub(super) license: Option<String>,
     /// The names, parameters and results of functions and steps.
-    pub(super) functions: Vec<(String, Typed, Gives)>,
+    pub(super) functions: Vec<(String, TypedNames, PluginReturn)>,
     pub(super) types: BTreeMap<String, DeclaredType>,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
     let version = reader.string(&root, "version");
     if let Some(version) = version
         .as_ref()
-        .filter(|version| version.get_ref().parse::<Version>().is_err())
+        .filter(|version| version.get_ref().parse::<SemanticVersion>().is_err())
     {
         reader.wrong(version, "version", "three numbers, such as `\"1.2.0\"`");
     }
@@ -78,7 +78,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
     if component.is_some() != command.is_empty() {
         let help = "write `component = \"plugin.wasm\"`, or `command = [\"python3\", \"main.py\"]`";
         reader.problems.push(invalid_plugin(
-            Place::file(path),
+            DiagnosticSpan::file(path),
             "a plugin needs either `component` or `command`".to_owned(),
             help,
         ));
@@ -91,16 +91,16 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
         .into_iter()
         .chain(component.clone())
     {
-        if is_plain_path(file.get_ref()) && Role::of(file.get_ref()).is_none() {
-            files.insert(file.get_ref().clone(), reader.place(&file));
+        if is_plain_path(file.get_ref()) && FileRole::of(file.get_ref()).is_none() {
+            files.insert(file.get_ref().clone(), reader.span(&file));
         } else {
             reader.wrong(&file, "files", "the path of a file with code or data in the directory of the plugin, such as `main.py`");
         }
     }
 
     let program = match component {
-        Some(file) => Program::Component(file.into_inner()),
-        None => Program::Command(command.into_iter().map(Spanned::into_inner).collect()),
+        Some(file) => PluginProgram::Component(file.into_inner()),
+        None => PluginProgram::Command(command.into_iter().map(Spanned::into_inner).collect()),
     };
     let (version, license) = (
         version.map(Spanned::into_inner),
@@ -165,7 +165,7 @@ fn signature(
     reader: &mut TomlReader<'_>,
     value: &TomlValue<'_>,
     is_step: bool,
-) -> Option<(Typed, Gives)> {
+) -> Option<(TypedNames, PluginReturn)> {
     let of = if is_step { "a step" } else { "a function" };
     let (table, required): (_, &[&str]) = (
         reader.as_table(value, of)?,
@@ -200,7 +200,7 @@ fn signature(
             "[\"amount float64\"]"
         };
         let problem = invalid_plugin(
-            reader.place(value),
+            reader.span(value),
             format!("{of} needs `{key}`"),
             &format!("write, for example, `{key} = {example}`"),
         );
@@ -213,7 +213,7 @@ fn signature(
         let (needs, columns) = (typed(reader, table, "needs"), typed(reader, table, "gives"));
         return Some((
             takes?,
-            Gives::Rows {
+            PluginReturn::Rows {
                 needs: needs?,
                 columns: columns?,
             },
@@ -223,14 +223,14 @@ fn signature(
     let gives = reader.string(table, "gives")?;
     Some((
         takes?,
-        Gives::Value(data_type(reader, &gives, gives.get_ref(), "gives")?),
+        PluginReturn::Value(data_type(reader, &gives, gives.get_ref(), "gives")?),
     ))
 }
 
 /// A list such as `["day date", "amount float64"]`.
-fn typed(reader: &mut TomlReader<'_>, table: &DeTable<'_>, key: &str) -> Option<Typed> {
+fn typed(reader: &mut TomlReader<'_>, table: &DeTable<'_>, key: &str) -> Option<TypedNames> {
     let items = reader.strings(table, key).unwrap_or_default();
-    let mut all = Typed::new();
+    let mut all = TypedNames::new();
     for item in &items {
         match item.get_ref().trim().split_once(' ') {
             Some((name, ty)) if all.iter().all(|(known, _)| known != name) => {
@@ -288,7 +288,7 @@ fn declared_type(
     let [reads, writes] = ["read", "write"].map(|key| reader.boolean(table, key).unwrap_or(false));
     if !reads && !writes {
         let problem = invalid_plugin(
-            reader.place(value),
+            reader.span(value),
             format!("{of} has to read or to write"),
             "add `read = true`, `write = true`, or both",
         );

@@ -4,13 +4,13 @@ mod interface;
 
 use super::Workspace;
 use super::files::{FileTree, has_unsafe_characters, leaves_workspace};
-use super::lock::{self, Lock};
-use super::manifest::{Manifest, PACKAGES, PluginSettings};
+use super::lock::{self, PackageLock};
+use super::manifest::{PACKAGES, PluginSettings, WorkspaceManifest};
 use interface::PluginInterface;
-use runi_model::diagnostic::{Diagnostic, Place};
+use runi_model::diagnostic::{Diagnostic, DiagnosticSpan};
 use runi_model::diagnostics::plugins::invalid_plugin;
 use runi_model::ir::{Plugin, PluginFiles, PluginFunction, PluginLimits};
-use runi_model::sql::{Binding, Bindings};
+use runi_model::sql::{SqlBinding, SqlBindings};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -23,7 +23,7 @@ const MAX_BYTES: usize = 32 << 20;
 
 /// A plugin whose files were read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Installed {
+pub struct InstalledPlugin {
     pub plugin: Arc<Plugin>,
     /// Its directory in the workspace.
     pub path: String,
@@ -48,7 +48,7 @@ pub struct DeclaredType {
     pub secrets: Vec<String>,
 }
 
-impl Installed {
+impl InstalledPlugin {
     /// Its files, by their paths in the workspace.
     pub fn files(&self) -> impl Iterator<Item = (String, &[u8])> {
         self.plugin
@@ -129,10 +129,10 @@ pub(super) fn is_plain_path(path: &str) -> bool {
 #[must_use]
 pub fn load(
     tree: &dyn FileTree,
-    manifest: &Manifest,
-    lock: Option<&Lock>,
-) -> (Vec<Installed>, Vec<Diagnostic>) {
-    let (mut plugins, mut problems) = (Vec::<Installed>::new(), Vec::new());
+    manifest: &WorkspaceManifest,
+    lock: Option<&PackageLock>,
+) -> (Vec<InstalledPlugin>, Vec<Diagnostic>) {
+    let (mut plugins, mut problems) = (Vec::<InstalledPlugin>::new(), Vec::new());
     let locked: Option<BTreeSet<String>> =
         lock.map(|lock| lock.packages.iter().flat_map(locked_paths).collect());
     for (name, settings) in &manifest.plugins {
@@ -140,13 +140,13 @@ pub fn load(
             continue;
         };
 
-        let place = Place::file(format!("{}/{FILE}", plugin.path));
+        let span = DiagnosticSpan::file(format!("{}/{FILE}", plugin.path));
         if let (Some(package), Some(locked)) = (plugin.package(), &locked)
             && let Some((path, _)) = plugin.files().find(|(path, _)| !locked.contains(path))
         {
             let message = format!("`{path}` is not from the package `{package}`");
             problems.push(invalid_plugin(
-                place.clone(),
+                span.clone(),
                 message,
                 &format!("run `runi update {package}`, or move the plugin to `plugins`"),
             ));
@@ -162,7 +162,7 @@ pub fn load(
                     other.plugin.name
                 );
                 problems.push(invalid_plugin(
-                    place.clone(),
+                    span.clone(),
                     message,
                     "rename it in one of them",
                 ));
@@ -181,7 +181,7 @@ fn read(
     name: &str,
     settings: &PluginSettings,
     problems: &mut Vec<Diagnostic>,
-) -> Option<Installed> {
+) -> Option<InstalledPlugin> {
     let path = format!("{}/{FILE}", settings.path);
     let described = match tree.read(&path) {
         Ok(bytes) => bytes,
@@ -193,7 +193,7 @@ fn read(
             };
             let help = format!("correct `path` under `[plugins.{name}]`, or remove this table");
             problems.push(invalid_plugin(
-                Manifest::place(),
+                WorkspaceManifest::span(),
                 format!("the plugin `{name}` needs `{path}`, which {why}"),
                 &help,
             ));
@@ -212,7 +212,7 @@ fn read(
 
     let mut files = BTreeMap::from([(FILE.to_owned(), described)]);
     let mut size = 0;
-    for (file, place) in listed {
+    for (file, span) in listed {
         match tree.read(&format!("{}/{file}", settings.path)) {
             Ok(bytes) if size + bytes.len() > MAX_BYTES => {
                 let message = format!(
@@ -220,7 +220,7 @@ fn read(
                     MAX_BYTES >> 20
                 );
                 problems.push(invalid_plugin(
-                    place,
+                    span,
                     message,
                     "let the plugin find large files elsewhere",
                 ));
@@ -236,13 +236,13 @@ fn read(
                     settings.path
                 );
                 problems.push(invalid_plugin(
-                    place,
+                    span,
                     message,
                     "build the plugin and commit this file, or correct the name",
                 ));
             }
             Err(error) => problems.push(invalid_plugin(
-                place,
+                span,
                 format!("`{file}` cannot be read: {error}"),
                 "correct the file",
             )),
@@ -268,7 +268,7 @@ fn read(
         });
     let functions = functions.collect();
 
-    Some(Installed {
+    Some(InstalledPlugin {
         plugin,
         path: settings.path.clone(),
         version,
@@ -280,9 +280,12 @@ fn read(
 
 /// The functions and steps that these SQL fragments may call: those whose name comes before a `(`.
 #[must_use]
-pub fn called_in<'t>(plugins: &[Installed], texts: impl Iterator<Item = &'t str>) -> Bindings {
+pub fn called_in<'t>(
+    plugins: &[InstalledPlugin],
+    texts: impl Iterator<Item = &'t str>,
+) -> SqlBindings {
     if plugins.is_empty() {
-        return Bindings::new();
+        return SqlBindings::new();
     }
 
     let last_word = |text: &str| {
@@ -305,7 +308,7 @@ pub fn called_in<'t>(plugins: &[Installed], texts: impl Iterator<Item = &'t str>
         .map(|function| {
             (
                 format!("{}()", function.name),
-                Binding::Function(Box::new(function.clone())),
+                SqlBinding::Function(Box::new(function.clone())),
             )
         })
         .collect()

@@ -39,8 +39,8 @@ fn each_leak_is_reported_with_its_path() {
             .iter()
             .filter(|diagnostic| diagnostic.is_error())
         {
-            let text = text_at(&report, &diagnostic.place);
-            if diagnostic.place.path != FEATURE || !text.starts_with(tag) {
+            let text = text_at(&report, &diagnostic.span);
+            if diagnostic.span.path != FEATURE || !text.starts_with(tag) {
                 findings.add(format!("{name}: is reported at `{text}`"));
             }
             let has_path = diagnostic.notes.iter().any(|note| {
@@ -49,7 +49,7 @@ fn each_leak_is_reported_with_its_path() {
             let has_origin = diagnostic
                 .labels
                 .iter()
-                .any(|label| label.place.path == "contracts/people.contract");
+                .any(|label| label.span.path == "contracts/people.contract");
             if wanted == "E0501" && !(has_path && has_origin) {
                 findings.add(format!(
                     "{name}: does not show the path: {:?} {:?}",

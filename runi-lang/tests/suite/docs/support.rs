@@ -1,7 +1,7 @@
 //! Reads workspaces from Markdown files and directories.
 
 use crate::support;
-use runi_lang::workspace::{Report, Workspace};
+use runi_lang::workspace::{CheckReport, Workspace};
 use runi_model::diagnostic::Severity;
 use std::collections::BTreeSet;
 use std::fs;
@@ -84,7 +84,7 @@ pub(crate) fn sections(markdown: &str) -> Vec<Section> {
     out
 }
 
-pub(crate) fn check_fences(files: &[Fence]) -> (Workspace, Report) {
+pub(crate) fn check_fences(files: &[Fence]) -> (Workspace, CheckReport) {
     let files: Vec<(&str, &str)> = files
         .iter()
         .map(|file| (file.path.as_str(), file.text.as_str()))
@@ -121,7 +121,7 @@ pub(crate) fn load(dir: &Path) -> Vec<Fence> {
 }
 
 /// The codes of all problems that are at least as severe as `from`.
-pub(crate) fn codes(report: &Report, from: Severity) -> BTreeSet<String> {
+pub(crate) fn codes(report: &CheckReport, from: Severity) -> BTreeSet<String> {
     report
         .diagnostics
         .iter()

@@ -3,11 +3,11 @@
 use proptest::prelude::*;
 use runi_lang::syntax::write;
 use runi_model::contract::{
-    Accept, Classification, Compatibility, CompatibilityMode, Contract, DriftPolicy, Duplicates,
-    Field, FieldRules, Freshness, History, Key, Mask, OnFail, Owner, Reference, Renamed, Rule,
-    Sensitivity, ValueRange,
+    AcceptedChange, Classification, Compatibility, CompatibilityHistory, CompatibilityMode,
+    Contract, ContractOwner, ContractRule, DriftPolicy, DuplicatePolicy, Field, FieldRules,
+    ForeignKey, Freshness, Mask, OnFail, RenamedField, Sensitivity, UniqueKey, ValueRange,
 };
-use runi_model::scalar::{Date, Duration, Version};
+use runi_model::scalar::{Date, Duration, SemanticVersion};
 use runi_model::types::{DataType, TimeUnit};
 
 fn policy() -> impl Strategy<Value = OnFail> {
@@ -133,9 +133,12 @@ fn bounds(value: &'static str) -> impl Strategy<Value = ValueRange> {
         })
 }
 
-fn key() -> impl Strategy<Value = (Duplicates, Option<OnFail>)> {
+fn key() -> impl Strategy<Value = (DuplicatePolicy, Option<OnFail>)> {
     (
-        prop_oneof![Just(Duplicates::RejectAll), Just(Duplicates::KeepFirst)],
+        prop_oneof![
+            Just(DuplicatePolicy::RejectAll),
+            Just(DuplicatePolicy::KeepFirst)
+        ],
         maybe(policy()),
     )
 }
@@ -155,7 +158,7 @@ fn rules() -> impl Strategy<Value = FieldRules> {
     );
     (first, second).prop_map(
         |((required, unique, range, length), (matches, format, enumeration, conversion))| {
-            let unique = unique.map(|(duplicates, on_fail)| Key {
+            let unique = unique.map(|(duplicates, on_fail)| UniqueKey {
                 columns: Vec::new(),
                 primary: false,
                 duplicates,
@@ -260,16 +263,17 @@ fn doc() -> impl Strategy<Value = String> {
 }
 
 pub(crate) fn contract() -> impl Strategy<Value = Contract> {
-    let version =
-        (any::<u32>(), any::<u32>(), any::<u32>()).prop_map(|(major, minor, patch)| Version {
+    let version = (any::<u32>(), any::<u32>(), any::<u32>()).prop_map(|(major, minor, patch)| {
+        SemanticVersion {
             major,
             minor,
             patch,
-        });
+        }
+    });
     let history = prop_oneof![
-        Just(History::Last),
-        Just(History::Transitive),
-        "[a-z/.0-9\"-]([a-z/.0-9 \"-]{0,6}[a-z])?".prop_map(History::Since)
+        Just(CompatibilityHistory::Last),
+        Just(CompatibilityHistory::Transitive),
+        "[a-z/.0-9\"-]([a-z/.0-9 \"-]{0,6}[a-z])?".prop_map(CompatibilityHistory::Since)
     ];
     let mode = prop::sample::select(&CompatibilityMode::ALL);
     let ends = prop_oneof![Just(OnFail::Warn), Just(OnFail::Fail)];
@@ -332,7 +336,7 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
             accepted,
         ) = tail;
         let key = |primary: bool| {
-            move |(columns, (duplicates, on_fail)): (Vec<String>, _)| Key {
+            move |(columns, (duplicates, on_fail)): (Vec<String>, _)| UniqueKey {
                 columns,
                 primary,
                 duplicates,
@@ -348,7 +352,7 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
             name,
             doc,
             version,
-            owner: owner.map(|(name, contact)| Owner { name, contact }),
+            owner: owner.map(|(name, contact)| ContractOwner { name, contact }),
             classification,
             compliance,
             compatibility,
@@ -356,7 +360,7 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
             keys: keys.filter(|key| !key.columns.is_empty()).collect(),
             rules: rules
                 .into_iter()
-                .map(|(title, (sql, on_fail))| Rule {
+                .map(|(title, (sql, on_fail))| ContractRule {
                     title,
                     sql: sql.to_owned(),
                     on_fail,
@@ -364,7 +368,7 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
                 .collect(),
             references: references
                 .into_iter()
-                .map(|(column, contract, target, on_fail)| Reference {
+                .map(|(column, contract, target, on_fail)| ForeignKey {
                     column,
                     contract,
                     target,
@@ -386,12 +390,12 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
             },
             renamed: renamed
                 .into_iter()
-                .map(|(from, to, until)| Renamed { from, to, until })
+                .map(|(from, to, until)| RenamedField { from, to, until })
                 .collect(),
             reserved,
             accepted: accepted
                 .into_iter()
-                .map(|(rule, on, until, because, by)| Accept {
+                .map(|(rule, on, until, because, by)| AcceptedChange {
                     rule,
                     on,
                     until,

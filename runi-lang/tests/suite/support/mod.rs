@@ -4,8 +4,8 @@
 
 pub(crate) mod contracts;
 
-use runi_lang::workspace::{MemoryTree, Report, Workspace};
-use runi_model::diagnostic::Place;
+use runi_lang::workspace::{CheckReport, MemoryTree, Workspace};
+use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostic::render::concise;
 use runi_model::sql::SqlEngine;
 use runi_sql::DataFusionEngine;
@@ -26,7 +26,7 @@ pub(crate) fn engine() -> Arc<dyn SqlEngine> {
 const NOW: i64 = 1_800_000_000;
 
 /// Checks a workspace in memory, with an empty `Runi.toml` unless there is one in `files`.
-pub(crate) fn check(files: &[(&str, &str)]) -> (Workspace, Report) {
+pub(crate) fn check(files: &[(&str, &str)]) -> (Workspace, CheckReport) {
     let tree = MemoryTree::new([("Runi.toml", "")]);
     for (path, text) in files {
         tree.write(*path, *text);
@@ -39,16 +39,16 @@ pub(crate) fn check(files: &[(&str, &str)]) -> (Workspace, Report) {
 }
 
 /// The diagnostics of a report as `path:code`.
-pub(crate) fn codes(report: &Report) -> Vec<String> {
+pub(crate) fn codes(report: &CheckReport) -> Vec<String> {
     report
         .diagnostics
         .iter()
-        .map(|d| format!("{}:{}", d.place.path, d.code))
+        .map(|d| format!("{}:{}", d.span.path, d.code))
         .collect()
 }
 
 /// The codes of the errors in a report.
-pub(crate) fn errors(report: &Report) -> Vec<&str> {
+pub(crate) fn errors(report: &CheckReport) -> Vec<&str> {
     report
         .diagnostics
         .iter()
@@ -59,20 +59,19 @@ pub(crate) fn errors(report: &Report) -> Vec<&str> {
 
 /// Fails and shows the report, unless its errors have these codes.
 #[track_caller]
-pub(crate) fn assert_errors(report: &Report, expected: &[&str], context: &str) {
+pub(crate) fn assert_errors(report: &CheckReport, expected: &[&str], context: &str) {
     assert_eq!(errors(report), expected, "{context}\n{}", shown(report));
 }
 
 /// A report as text, one line for each problem.
-pub(crate) fn shown(report: &Report) -> String {
+pub(crate) fn shown(report: &CheckReport) -> String {
     concise(&report.diagnostics, &report.sources)
 }
 
 /// The text at a place in a checked file.
-pub(crate) fn text_at<'r>(report: &'r Report, place: &Place) -> &'r str {
-    place
-        .text_range()
-        .map_or("", |range| &report.sources[&place.path][range])
+pub(crate) fn text_at<'r>(report: &'r CheckReport, span: &DiagnosticSpan) -> &'r str {
+    span.text_range()
+        .map_or("", |range| &report.sources[&span.path][range])
 }
 
 /// A contract with one required column.

@@ -3,15 +3,17 @@
 //! A test in `runi-diff/tests/suite/page.rs` generates `docs/compatibility.md` from them and from one pair of files per rule in
 //! `fixtures/rules`.
 
-use crate::compatibility::{Bump, Case, Group, Level, Rule, Scope, Verdict};
+use crate::compatibility::{
+    CompatibilityRule, CompatibilityVerdict, RuleCase, RuleGroup, RuleLevel, RuleScope, VersionBump,
+};
 
 #[derive(Debug, Clone, Copy)]
-pub struct Family {
+pub struct RuleFamily {
     /// The first letter of its ids.
     pub letter: char,
     pub title: &'static str,
     /// Sorted by id.
-    pub rules: &'static [&'static Rule],
+    pub rules: &'static [&'static CompatibilityRule],
 }
 
 /// Defines a family: its letter, its title, and the group and scope of its rules. Then, for each rule:
@@ -36,22 +38,22 @@ macro_rules! family {
     ) => {
         use super::*;
 
-        pub(super) const FAMILY: Family = Family { letter: $letter, title: $title, rules: &[$(&$id),+] };
+        pub(super) const FAMILY: RuleFamily = RuleFamily { letter: $letter, title: $title, rules: &[$(&$id),+] };
 
         $(
             $(#[doc = $explanation])+
-            pub static $id: Rule = Rule {
+            pub static $id: CompatibilityRule = CompatibilityRule {
                 id: stringify!($id),
                 name: $name,
-                group: first!($(Group::$own_group,)? Group::$group),
+                group: first!($(RuleGroup::$own_group,)? RuleGroup::$group),
                 summary: $summary,
                 explanation: concat!($($explanation),+).trim_ascii_start(),
-                consumer: Verdict::$consumer,
-                producer: Verdict::$producer,
-                cases: &[$(Case { when: $case, consumer: Verdict::$case_consumer, producer: Verdict::$case_producer }),*],
-                bump: first!($(Bump::$bump,)? default_bump(Verdict::$consumer, Verdict::$producer)),
-                level: first!($(Level::$level,)? default_level(Verdict::$consumer, Verdict::$producer)),
-                scope: first!($(Scope::$own_scope,)? Scope::$scope),
+                consumer: CompatibilityVerdict::$consumer,
+                producer: CompatibilityVerdict::$producer,
+                cases: &[$(RuleCase { when: $case, consumer: CompatibilityVerdict::$case_consumer, producer: CompatibilityVerdict::$case_producer }),*],
+                bump: first!($(VersionBump::$bump,)? default_bump(CompatibilityVerdict::$consumer, CompatibilityVerdict::$producer)),
+                level: first!($(RuleLevel::$level,)? default_level(CompatibilityVerdict::$consumer, CompatibilityVerdict::$producer)),
+                scope: first!($(RuleScope::$own_scope,)? RuleScope::$scope),
                 other_tools: first!($($other_tools,)? "None compares it."),
             };
         )+
@@ -65,19 +67,25 @@ macro_rules! first {
 }
 
 /// A break requires a major version, anything else a minor one.
-const fn default_bump(consumer: Verdict, producer: Verdict) -> Bump {
+const fn default_bump(
+    consumer: CompatibilityVerdict,
+    producer: CompatibilityVerdict,
+) -> VersionBump {
     if consumer.breaks() || producer.breaks() {
-        Bump::Major
+        VersionBump::Major
     } else {
-        Bump::Minor
+        VersionBump::Minor
     }
 }
 
-const fn default_level(consumer: Verdict, producer: Verdict) -> Level {
+const fn default_level(
+    consumer: CompatibilityVerdict,
+    producer: CompatibilityVerdict,
+) -> RuleLevel {
     match (consumer, producer) {
-        (Verdict::Compatible, Verdict::Compatible) => Level::Allow,
-        _ if consumer.breaks() || producer.breaks() => Level::Deny,
-        _ => Level::Warn,
+        (CompatibilityVerdict::Compatible, CompatibilityVerdict::Compatible) => RuleLevel::Allow,
+        _ if consumer.breaks() || producer.breaks() => RuleLevel::Deny,
+        _ => RuleLevel::Warn,
     }
 }
 
@@ -108,7 +116,7 @@ pub use self::{
 };
 
 /// Every family, in the order of `docs/compatibility.md`.
-pub const FAMILIES: &[Family] = &[
+pub const FAMILIES: &[RuleFamily] = &[
     fields::FAMILY,
     types::FAMILY,
     nullability::FAMILY,
@@ -130,7 +138,7 @@ pub const FAMILIES: &[Family] = &[
     drift::FAMILY,
 ];
 
-pub fn all() -> impl Iterator<Item = &'static Rule> {
+pub fn all() -> impl Iterator<Item = &'static CompatibilityRule> {
     FAMILIES.iter().flat_map(|family| family.rules).copied()
 }
 
@@ -138,7 +146,7 @@ const REFERENCE: &str = include_str!("../../../../docs/compatibility.md");
 
 /// The section about a rule in `docs/compatibility.md`.
 #[must_use]
-pub fn page(rule: &Rule) -> &'static str {
+pub fn page(rule: &CompatibilityRule) -> &'static str {
     let start = REFERENCE
         .find(&format!("\n### {} `", rule.id))
         .map_or(REFERENCE.len(), |at| at + 1);
@@ -153,14 +161,14 @@ pub fn page(rule: &Rule) -> &'static str {
 
 /// Finds a rule by its name, or by its id in upper or lower case.
 #[must_use]
-pub fn find(id: &str) -> Option<&'static Rule> {
+pub fn find(id: &str) -> Option<&'static CompatibilityRule> {
     all().find(|rule| rule.id.eq_ignore_ascii_case(id) || rule.name == id)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compatibility::{Bump, Verdict};
+    use crate::compatibility::{CompatibilityVerdict, VersionBump};
 
     #[test]
     fn ids_and_names_are_unique_and_well_formed() {
@@ -203,10 +211,12 @@ mod tests {
     #[test]
     fn only_breaking_rules_require_a_major_version() {
         for rule in all() {
-            let breaks = |verdict: Verdict| verdict.breaks() && verdict != Verdict::Drift;
+            let breaks = |verdict: CompatibilityVerdict| {
+                verdict.breaks() && verdict != CompatibilityVerdict::Drift
+            };
             assert_eq!(
                 breaks(rule.consumer) || breaks(rule.producer),
-                rule.bump == Bump::Major,
+                rule.bump == VersionBump::Major,
                 "{}",
                 rule.id
             );
@@ -227,7 +237,7 @@ mod tests {
         );
         assert_eq!(
             find("required-field-removed").map(|rule| rule.consumer),
-            Some(Verdict::Breaking)
+            Some(CompatibilityVerdict::Breaking)
         );
         assert_eq!(find("F999"), None);
     }

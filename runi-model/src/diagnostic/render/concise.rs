@@ -1,16 +1,16 @@
 //! One line per diagnostic: `path:line:column: error[E0101] message`.
 
-use super::{LineIndexCache, Sources};
+use super::{LineIndexCache, SourceTexts};
 use crate::diagnostic::Diagnostic;
 use std::fmt::Write as _;
 
 #[must_use]
-pub fn concise(diagnostics: &[Diagnostic], sources: &Sources) -> String {
+pub fn concise(diagnostics: &[Diagnostic], sources: &SourceTexts) -> String {
     let mut positions = LineIndexCache::new(sources);
     let mut out = String::new();
     for diagnostic in diagnostics {
-        let path = &diagnostic.place.path;
-        let prefix = match positions.resolve(&diagnostic.place) {
+        let path = &diagnostic.span.path;
+        let prefix = match positions.resolve(&diagnostic.span) {
             Some((start, _)) => format!("{path}:{}:{}: ", start.line, start.column),
             None if path.is_empty() => String::new(),
             None => format!("{path}: "),

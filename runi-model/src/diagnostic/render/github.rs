@@ -2,7 +2,7 @@
 //!
 //! See the [workflow command reference](https://docs.github.com/en/actions/reference/workflow-commands-for-github-actions).
 
-use super::{LineIndexCache, Sources, repository_path};
+use super::{LineIndexCache, SourceTexts, repository_path};
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::diagnostics::find;
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 /// One annotation per diagnostic. `prefix` is put before every path: the workspace's directory in its repository with a trailing `/`, or
 /// an empty string.
 #[must_use]
-pub fn github(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> String {
+pub fn github(diagnostics: &[Diagnostic], sources: &SourceTexts, prefix: &str) -> String {
     let mut positions = LineIndexCache::new(sources);
     let mut out = String::new();
     for diagnostic in diagnostics {
@@ -20,13 +20,13 @@ pub fn github(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> St
         };
 
         let mut properties = Vec::new();
-        if !diagnostic.place.path.is_empty() {
+        if !diagnostic.span.path.is_empty() {
             properties.push(format!(
                 "file={}",
-                escape_github_property(&repository_path(prefix, &diagnostic.place.path))
+                escape_github_property(&repository_path(prefix, &diagnostic.span.path))
             ));
         }
-        if let Some((start, end)) = positions.resolve(&diagnostic.place) {
+        if let Some((start, end)) = positions.resolve(&diagnostic.span) {
             properties.push(format!(
                 "line={},col={},endLine={}",
                 start.line, start.column, end.line

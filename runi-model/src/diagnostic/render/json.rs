@@ -1,13 +1,13 @@
 //! A JSON array of diagnostics.
 
-use super::{LineIndexCache, Sources};
-use crate::diagnostic::{Diagnostic, Fix, Place};
+use super::{LineIndexCache, SourceTexts};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan, Fix};
 use crate::diagnostics::find;
 use serde_json::{Value, json as value};
 
 /// An indented JSON array with a trailing line break.
 #[must_use]
-pub fn json(diagnostics: &[Diagnostic], sources: &Sources) -> String {
+pub fn json(diagnostics: &[Diagnostic], sources: &SourceTexts) -> String {
     let mut out =
         serde_json::to_string_pretty(&json_value(diagnostics, sources)).unwrap_or_default();
     out.push('\n');
@@ -16,7 +16,7 @@ pub fn json(diagnostics: &[Diagnostic], sources: &Sources) -> String {
 
 /// As [`json`], for callers that embed the diagnostics in a larger document.
 #[must_use]
-pub fn json_value(diagnostics: &[Diagnostic], sources: &Sources) -> Value {
+pub fn json_value(diagnostics: &[Diagnostic], sources: &SourceTexts) -> Value {
     let mut positions = LineIndexCache::new(sources);
     Value::Array(
         diagnostics
@@ -30,7 +30,7 @@ fn object(diagnostic: &Diagnostic, positions: &mut LineIndexCache<'_>) -> Value 
     let labels: Vec<Value> = diagnostic
         .labels
         .iter()
-        .map(|label| value!({ "message": label.message, "place": place(&label.place, positions) }))
+        .map(|label| value!({ "message": label.message, "place": span(&label.span, positions) }))
         .collect();
     let fixes: Vec<Value> = diagnostic
         .fixes
@@ -42,7 +42,7 @@ fn object(diagnostic: &Diagnostic, positions: &mut LineIndexCache<'_>) -> Value 
         "name": find(&diagnostic.code).map(|code| code.name),
         "severity": diagnostic.severity,
         "message": diagnostic.message,
-        "place": place(&diagnostic.place, positions),
+        "place": span(&diagnostic.span, positions),
         "label": diagnostic.label,
         "labels": labels,
         "notes": diagnostic.notes,
@@ -55,18 +55,18 @@ fn fix_object(fix: &Fix, positions: &mut LineIndexCache<'_>) -> Value {
     let edits: Vec<Value> = fix
         .edits
         .iter()
-        .map(|edit| value!({ "place": place(&Place::range(edit.path.clone(), edit.range), positions), "text": edit.text }))
+        .map(|edit| value!({ "place": span(&DiagnosticSpan::range(edit.path.clone(), edit.range), positions), "text": edit.text }))
         .collect();
     value!({ "title": fix.title, "applicability": fix.applicability, "edits": edits })
 }
 
-fn place(place: &Place, positions: &mut LineIndexCache<'_>) -> Value {
-    let mut object = value!({ "path": place.path });
-    if let Some((start, end)) = positions.resolve(place) {
+fn span(span: &DiagnosticSpan, positions: &mut LineIndexCache<'_>) -> Value {
+    let mut object = value!({ "path": span.path });
+    if let Some((start, end)) = positions.resolve(span) {
         object["start"] = value!({ "line": start.line, "column": start.column });
         object["end"] = value!({ "line": end.line, "column": end.column });
     }
-    if let Some(range) = place.text_range() {
+    if let Some(range) = span.text_range() {
         object["bytes"] = value!([u32::from(range.start()), u32::from(range.end())]);
     }
     object

@@ -12,7 +12,7 @@ mod sarif;
 pub use concise::concise;
 pub use github::{escape_github_property, escape_github_text, github};
 pub use json::{json, json_value};
-pub use position::{LineIndex, Position};
+pub use position::{LineColumn, LineIndex};
 pub use sarif::{artifact_location, sarif, sarif_log, uri};
 
 use position::LineIndexCache;
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The texts of files, by path. Spans in other files are shown without line numbers.
-pub type Sources = BTreeMap<String, Arc<str>>;
+pub type SourceTexts = BTreeMap<String, Arc<str>>;
 
 /// Converts a path relative to the workspace to one relative to the repository. `prefix` is the workspace's directory with a trailing `/`.
 ///
@@ -61,27 +61,31 @@ mod tests {
 #[cfg(test)]
 pub(crate) mod samples {
     use super::*;
-    use crate::diagnostic::{Applicability, Diagnostic, Place, TextRange};
+    use crate::diagnostic::{Applicability, Diagnostic, DiagnosticSpan, TextRange};
     use crate::diagnostics::workspace::{UNKNOWN_KEY, UNUSED_REBIND};
 
     /// A problem behind a multi-byte character, and one without a range.
-    pub(crate) fn samples() -> (Vec<Diagnostic>, Sources) {
+    pub(crate) fn samples() -> (Vec<Diagnostic>, SourceTexts) {
         let text = "[workspace]\n\"é\" = 1; nmae = 2\n";
         let start = text.find("nmae").map(|at| at as u32).unwrap_or_default();
         let range = TextRange::new(start.into(), (start + 4).into());
         let first = Diagnostic::new(
             &UNKNOWN_KEY,
-            Place::range("Runi.toml", range),
+            DiagnosticSpan::range("Runi.toml", range),
             "no key `nmae`, 100%",
         )
         .with_label("did you mean `name`?")
         .with_secondary(
-            Place::range("Runi.toml", TextRange::new(0.into(), 11.into())),
+            DiagnosticSpan::range("Runi.toml", TextRange::new(0.into(), 11.into())),
             "in this table",
         )
         .with_help("write `name`")
         .with_fix(Applicability::Safe, "write `name`", range, "name");
-        let second = Diagnostic::new(&UNUSED_REBIND, Place::file("gone.dsl"), "two\nlines");
+        let second = Diagnostic::new(
+            &UNUSED_REBIND,
+            DiagnosticSpan::file("gone.dsl"),
+            "two\nlines",
+        );
         (
             vec![first, second],
             BTreeMap::from([("Runi.toml".to_owned(), Arc::from(text))]),

@@ -1,12 +1,12 @@
 //! Converts byte offsets to lines and columns.
 
-use super::Sources;
-use crate::diagnostic::{Place, TextSize};
+use super::SourceTexts;
+use crate::diagnostic::{DiagnosticSpan, TextSize};
 use std::collections::BTreeMap;
 
 /// Line and column start at 1; columns count characters, not bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct LineColumn {
     pub line: usize,
     pub column: usize,
 }
@@ -29,7 +29,7 @@ impl<'t> LineIndex<'t> {
 
     /// An offset behind the end of the text, or inside a character, is rounded down.
     #[must_use]
-    pub fn position(&self, offset: TextSize) -> Position {
+    pub fn position(&self, offset: TextSize) -> LineColumn {
         let offset = usize::from(offset).min(self.text.len());
         let line = self.line_starts.partition_point(|start| *start <= offset);
         let start = line
@@ -43,7 +43,7 @@ impl<'t> LineIndex<'t> {
             .unwrap_or_default()
             .char_indices()
             .take_while(|(at, _)| start + at < offset);
-        Position {
+        LineColumn {
             line,
             column: before.count() + 1,
         }
@@ -52,12 +52,12 @@ impl<'t> LineIndex<'t> {
 
 /// Caches the line index of each file.
 pub(super) struct LineIndexCache<'s> {
-    sources: &'s Sources,
+    sources: &'s SourceTexts,
     indexes: BTreeMap<&'s str, LineIndex<'s>>,
 }
 
 impl<'s> LineIndexCache<'s> {
-    pub(super) fn new(sources: &'s Sources) -> Self {
+    pub(super) fn new(sources: &'s SourceTexts) -> Self {
         Self {
             sources,
             indexes: BTreeMap::new(),
@@ -65,9 +65,9 @@ impl<'s> LineIndexCache<'s> {
     }
 
     /// Start and end of a span, if it has a range and the text of its file is known.
-    pub(super) fn resolve(&mut self, place: &Place) -> Option<(Position, Position)> {
-        let range = place.text_range()?;
-        let (path, text) = self.sources.get_key_value(&place.path)?;
+    pub(super) fn resolve(&mut self, span: &DiagnosticSpan) -> Option<(LineColumn, LineColumn)> {
+        let range = span.text_range()?;
+        let (path, text) = self.sources.get_key_value(&span.path)?;
         let index = self
             .indexes
             .entry(path.as_str())

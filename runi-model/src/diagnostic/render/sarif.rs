@@ -2,8 +2,8 @@
 //!
 //! See the [SARIF 2.1.0 specification](https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html).
 
-use super::{LineIndexCache, Sources, repository_path};
-use crate::diagnostic::{Diagnostic, Fix, Place};
+use super::{LineIndexCache, SourceTexts, repository_path};
+use crate::diagnostic::{Diagnostic, DiagnosticSpan, Fix};
 use crate::diagnostics::find;
 use serde_json::{Value, json as value};
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
 /// One run, with a result per diagnostic and a rule per code. `prefix` is put before every path, because code scanning expects paths
 /// relative to the repository: the workspace's directory with a trailing `/`, or an empty string.
 #[must_use]
-pub fn sarif(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> String {
+pub fn sarif(diagnostics: &[Diagnostic], sources: &SourceTexts, prefix: &str) -> String {
     let mut positions = LineIndexCache::new(sources);
     let ids: Vec<&str> = diagnostics
         .iter()
@@ -91,9 +91,9 @@ fn result(diagnostic: &Diagnostic, rule_ids: &[&str], positions: &mut LineIndexC
         "message": { "text": text },
     });
 
-    if !diagnostic.place.path.is_empty() {
+    if !diagnostic.span.path.is_empty() {
         result["locations"] = value!([location(
-            &diagnostic.place,
+            &diagnostic.span,
             &diagnostic.label,
             None,
             positions
@@ -102,7 +102,7 @@ fn result(diagnostic: &Diagnostic, rule_ids: &[&str], positions: &mut LineIndexC
     if !diagnostic.labels.is_empty() {
         let labels = diagnostic.labels.iter().enumerate();
         result["relatedLocations"] = labels
-            .map(|(at, label)| location(&label.place, &label.message, Some(at + 1), positions))
+            .map(|(at, label)| location(&label.span, &label.message, Some(at + 1), positions))
             .collect();
     }
     if !diagnostic.fixes.is_empty() {
@@ -117,7 +117,7 @@ fn result(diagnostic: &Diagnostic, rule_ids: &[&str], positions: &mut LineIndexC
 }
 
 fn location(
-    place: &Place,
+    span: &DiagnosticSpan,
     message: &str,
     id: Option<usize>,
     positions: &mut LineIndexCache<'_>,
@@ -126,8 +126,8 @@ fn location(
     if let Some(id) = id {
         location["id"] = value!(id);
     }
-    location["physicalLocation"] = value!({ "artifactLocation": artifact_location(&place.path) });
-    if let Some(region) = region(place, positions) {
+    location["physicalLocation"] = value!({ "artifactLocation": artifact_location(&span.path) });
+    if let Some(region) = region(span, positions) {
         location["physicalLocation"]["region"] = region;
     }
     if !message.is_empty() {
@@ -136,8 +136,8 @@ fn location(
     location
 }
 
-fn region(place: &Place, positions: &mut LineIndexCache<'_>) -> Option<Value> {
-    let (start, end) = positions.resolve(place)?;
+fn region(span: &DiagnosticSpan, positions: &mut LineIndexCache<'_>) -> Option<Value> {
+    let (start, end) = positions.resolve(span)?;
     Some(
         value!({ "startLine": start.line, "startColumn": start.column, "endLine": end.line, "endColumn": end.column }),
     )
@@ -186,7 +186,7 @@ fn fix_object(fix: &Fix, positions: &mut LineIndexCache<'_>) -> Value {
         .edits
         .iter()
         .map(|edit| {
-            let deleted = region(&Place::range(edit.path.clone(), edit.range), positions);
+            let deleted = region(&DiagnosticSpan::range(edit.path.clone(), edit.range), positions);
             let replacement = value!({ "deletedRegion": deleted, "insertedContent": { "text": edit.text } });
             value!({ "artifactLocation": artifact_location(&edit.path), "replacements": [replacement] })
         })

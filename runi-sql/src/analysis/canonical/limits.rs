@@ -5,7 +5,7 @@ use super::{FormWriter, opposite};
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, Operator};
-use runi_model::sql::{Bound, Conjunct, Constraint};
+use runi_model::sql::{ComparisonBound, Conjunct, ValueConstraint};
 
 impl FormWriter<'_> {
     /// The parts of a condition that are connected by `and`, each with its limit.
@@ -42,7 +42,7 @@ impl FormWriter<'_> {
         Some(parts)
     }
 
-    fn constraint(&self, expr: &Expr, negate: bool) -> Option<Constraint> {
+    fn constraint(&self, expr: &Expr, negate: bool) -> Option<ValueConstraint> {
         match expr {
             Expr::BinaryExpr(binary) => {
                 let op = if negate {
@@ -72,7 +72,7 @@ impl FormWriter<'_> {
                         limit,
                     ),
                 };
-                Some(Constraint::Bound(Bound {
+                Some(ValueConstraint::Bound(ComparisonBound {
                     subject: self.write(subject)?,
                     ty: ty(&limit.data_type()),
                     upper,
@@ -87,7 +87,7 @@ impl FormWriter<'_> {
                         .filter(|value| !value.is_null())
                         .and_then(|v| literal(&v))
                 });
-                Some(Constraint::OneOf {
+                Some(ValueConstraint::OneOf {
                     subject: self.write(&list.expr)?,
                     values: values.collect::<Option<_>>()?,
                 })

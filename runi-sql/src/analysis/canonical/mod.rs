@@ -37,7 +37,7 @@ use datafusion::logical_expr::{
     WindowFunctionDefinition,
 };
 use plan::PlanForm;
-use runi_model::sql::Canonical;
+use runi_model::sql::CanonicalSql;
 use std::collections::{BTreeMap, BTreeSet};
 use value::{literal, ty};
 
@@ -60,7 +60,7 @@ pub(crate) fn canonical_expr(
     text: &SqlText<'_>,
     schema: &DFSchema,
     called: &BTreeMap<String, String>,
-) -> Option<Canonical> {
+) -> Option<CanonicalSql> {
     let ast = text.parse_expr().ok()?;
     let expr = crate::check::expr::plan_expr(engine, ast, schema).ok()?;
 
@@ -85,7 +85,7 @@ pub(crate) fn canonical_expr(
         ..ordered
     };
 
-    Some(Canonical {
+    Some(CanonicalSql {
         form: ordered.write(&expr)?,
         unordered: unordered.write(&expr)?,
         conjuncts: unordered.conjuncts(&expr)?,

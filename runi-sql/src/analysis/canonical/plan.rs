@@ -9,13 +9,13 @@ use super::{FormWriter, call, quoted, sorted};
 use crate::check::query::plan_query;
 use crate::engine::DataFusionEngine;
 use crate::parser::text::SqlText;
-use crate::planner::{View, visit_expressions};
+use crate::planner::{PlannerView, visit_expressions};
 use datafusion::common::{DFSchema, JoinType, ScalarValue};
 use datafusion::logical_expr::{
     Aggregate, BinaryExpr, Distinct, Expr, Join, Limit, LogicalPlan, Operator, Projection, Union,
 };
 use datafusion::optimizer::Analyzer;
-use runi_model::sql::{Canonical, view_form};
+use runi_model::sql::{CanonicalSql, view_form};
 
 /// The form of a part of a plan.
 #[derive(Debug, Clone)]
@@ -30,8 +30,8 @@ pub(crate) struct PlanForm {
 pub(crate) fn canonical_query(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,
-    views: &[View],
-) -> Option<Canonical> {
+    views: &[PlannerView],
+) -> Option<CanonicalSql> {
     let plan = analyzed_plan(engine, text, views)?;
     let write = |unordered| -> Option<String> {
         let form = PlanForm::new(engine, &plan, unordered)?;
@@ -40,7 +40,7 @@ pub(crate) fn canonical_query(
             &[form.named_columns(&plan)?, vec![form.rows]].concat(),
         )
     };
-    Some(Canonical {
+    Some(CanonicalSql {
         form: write(false)?,
         unordered: write(true)?,
         conjuncts: Vec::new(),
@@ -51,7 +51,7 @@ pub(crate) fn canonical_query(
 pub(crate) fn canonical_rows(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,
-    views: &[View],
+    views: &[PlannerView],
 ) -> Option<String> {
     let plan = analyzed_plan(engine, text, views)?;
     let form = PlanForm::new(engine, &plan, false)?;
@@ -65,7 +65,7 @@ pub(crate) fn canonical_rows(
 fn analyzed_plan(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,
-    views: &[View],
+    views: &[PlannerView],
 ) -> Option<LogicalPlan> {
     let plan = plan_query(engine, text, views).ok()?;
     Analyzer::new()

@@ -12,7 +12,7 @@ pub(crate) type SourceColumns = BTreeMap<ColumnRef, Dependence>;
 
 /// An output column of a plan node.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ColumnLineage {
+pub(crate) struct PlanColumn {
     pub(crate) from: SourceColumns,
     /// Columns that have the same values because of a condition such as `a = b`, although this column is not computed from them.
     pub(crate) equals: SourceColumns,
@@ -22,9 +22,9 @@ pub(crate) struct ColumnLineage {
 }
 
 /// The columns that an expression can read.
-pub(super) type Scopes<'a> = &'a [(&'a DFSchema, &'a [ColumnLineage])];
+pub(super) type LineageScopes<'a> = &'a [(&'a DFSchema, &'a [PlanColumn])];
 
-impl ColumnLineage {
+impl PlanColumn {
     /// A column of a view, or of the input of a row-level step if `view` is empty.
     pub(crate) fn of_view(view: &str, field: &Field) -> Self {
         let source = ColumnRef {
@@ -77,18 +77,18 @@ impl ColumnLineage {
 
 pub(super) fn find_column<'a>(
     column: &Column,
-    scopes: &[(&'a DFSchema, &'a [ColumnLineage])],
-) -> Option<&'a ColumnLineage> {
+    scopes: &[(&'a DFSchema, &'a [PlanColumn])],
+) -> Option<&'a PlanColumn> {
     scopes
         .iter()
         .find_map(|(schema, columns)| columns.get(schema.maybe_index_of_column(column)?))
 }
 
-pub(super) fn nullability(columns: &[ColumnLineage]) -> Vec<bool> {
+pub(super) fn nullability(columns: &[PlanColumn]) -> Vec<bool> {
     columns.iter().map(|column| column.nullable).collect()
 }
 
-pub(super) fn mark_not_null(columns: &mut [ColumnLineage], known: &ColumnSet) {
+pub(super) fn mark_not_null(columns: &mut [PlanColumn], known: &ColumnSet) {
     for index in known {
         if let Some(column) = columns.get_mut(*index) {
             column.nullable = false;
@@ -96,7 +96,7 @@ pub(super) fn mark_not_null(columns: &mut [ColumnLineage], known: &ColumnSet) {
     }
 }
 
-pub(super) fn mark_column_not_null(expr: &Expr, schema: &DFSchema, columns: &mut [ColumnLineage]) {
+pub(super) fn mark_column_not_null(expr: &Expr, schema: &DFSchema, columns: &mut [PlanColumn]) {
     if let Expr::Column(column) = expr {
         mark_not_null(
             columns,

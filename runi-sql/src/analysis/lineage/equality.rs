@@ -1,7 +1,7 @@
 //! Finds columns that are equal because of a condition. Each of them reveals the values of the other.
 
-use super::Lineage;
-use super::column::{ColumnLineage, Scopes};
+use super::PlanLineage;
+use super::column::{LineageScopes, PlanColumn};
 use super::limits::enclosed;
 use crate::functions::bounded::CONCAT;
 use crate::functions::checked::CHECKED;
@@ -58,17 +58,17 @@ const COMBINING: &[&str] = &[
 pub(crate) enum Equality<'e> {
     Exprs(&'e Expr, &'e Expr),
     /// An expression, and the columns of a subquery.
-    Subquery(&'e Expr, Vec<ColumnLineage>),
+    Subquery(&'e Expr, Vec<PlanColumn>),
     /// A column, which a subquery compares with this.
-    Correlated(Column, ColumnLineage),
+    Correlated(Column, PlanColumn),
 }
 
-impl Lineage {
+impl PlanLineage {
     /// The equalities that hold where a condition is true.
     pub(crate) fn equalities<'e>(
         &mut self,
         condition: &'e Expr,
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
     ) -> Vec<Equality<'e>> {
         let mut found = Vec::new();
         self.find_equalities(condition, Some(true), scopes, &mut found);
@@ -84,7 +84,7 @@ impl Lineage {
     pub(crate) fn equalities_in_aggregates<'e>(
         &mut self,
         aggregates: &'e [Expr],
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
     ) -> Vec<Equality<'e>> {
         let mut found = Vec::new();
         for aggregate in aggregates {
@@ -97,7 +97,7 @@ impl Lineage {
     pub(crate) fn equalities_of_subqueries<'e>(
         &mut self,
         selected: &'e [Expr],
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
     ) -> Vec<Equality<'e>> {
         let mut found = Vec::new();
         for expr in selected {
@@ -122,7 +122,7 @@ impl Lineage {
         &mut self,
         expr: &'e Expr,
         is: Option<bool>,
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
         found: &mut Vec<Equality<'e>>,
     ) {
         let may_be = |wanted: bool| is.is_none_or(|is| is == wanted);
@@ -236,7 +236,7 @@ impl Lineage {
     pub(crate) fn equate(
         &mut self,
         equalities: Vec<Equality<'_>>,
-        inputs: &mut [(&DFSchema, &mut Vec<ColumnLineage>)],
+        inputs: &mut [(&DFSchema, &mut Vec<PlanColumn>)],
     ) {
         for equality in equalities {
             match equality {
@@ -246,7 +246,7 @@ impl Lineage {
                     self.record(right, &left_side, inputs);
                 }
                 Equality::Subquery(expr, columns) => {
-                    let mut other = ColumnLineage::default();
+                    let mut other = PlanColumn::default();
                     columns
                         .iter()
                         .for_each(|column| other.add(column, Influence::Transformation));
@@ -259,12 +259,8 @@ impl Lineage {
         }
     }
 
-    fn side(
-        &mut self,
-        expr: &Expr,
-        inputs: &[(&DFSchema, &mut Vec<ColumnLineage>)],
-    ) -> ColumnLineage {
-        let scopes: Vec<(&DFSchema, &[ColumnLineage])> = inputs
+    fn side(&mut self, expr: &Expr, inputs: &[(&DFSchema, &mut Vec<PlanColumn>)]) -> PlanColumn {
+        let scopes: Vec<(&DFSchema, &[PlanColumn])> = inputs
             .iter()
             .map(|(schema, columns)| (*schema, columns.as_slice()))
             .collect();
@@ -275,8 +271,8 @@ impl Lineage {
     fn record(
         &mut self,
         expr: &Expr,
-        other: &ColumnLineage,
-        inputs: &mut [(&DFSchema, &mut Vec<ColumnLineage>)],
+        other: &PlanColumn,
+        inputs: &mut [(&DFSchema, &mut Vec<PlanColumn>)],
     ) {
         // The closure never returns an error.
         let _ = expr.apply(|part| {

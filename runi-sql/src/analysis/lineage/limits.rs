@@ -1,6 +1,6 @@
 //! Finds columns that a condition encloses between two limits, such as `a >= b and a <= b`. They are about equal.
 
-use super::column::Scopes;
+use super::column::LineageScopes;
 use super::operators::without_wrappers;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
@@ -8,14 +8,14 @@ use datafusion::common::{ExprSchema, ScalarValue};
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 
 /// A comparison of two columns, or of a column and a subquery, with `<`, `>`, `<=` or `>=`, such as `a < b + 1`.
-struct Limit<'e> {
+struct ColumnLimit<'e> {
     columns: (&'e Expr, &'e Expr),
-    offset: Offset,
+    offset: LimitOffset,
 }
 
 /// What is added to a column before it is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Offset {
+enum LimitOffset {
     Nothing,
     /// About a month or more. A date that is known up to a month is as coarse as `@mask(generalise)` makes it.
     Far,
@@ -26,14 +26,18 @@ enum Offset {
 const MONTH: i64 = 28;
 
 /// The pairs of columns with two limits, so that one column tells the value of the other.
-pub(super) fn enclosed<'e>(condition: &'e Expr, scopes: Scopes<'_>) -> Vec<(&'e Expr, &'e Expr)> {
+pub(super) fn enclosed<'e>(
+    condition: &'e Expr,
+    scopes: LineageScopes<'_>,
+) -> Vec<(&'e Expr, &'e Expr)> {
     let limits = limits(condition, scopes);
     let mut found = Vec::new();
     for (at, limit) in limits.iter().enumerate() {
         let (left, right) = limit.columns;
-        let is_near = |other: &Limit<'_>| {
+        let is_near = |other: &ColumnLimit<'_>| {
             let offsets = [limit.offset, other.offset];
-            let is_window = offsets.contains(&Offset::Nothing) && offsets.contains(&Offset::Far);
+            let is_window =
+                offsets.contains(&LimitOffset::Nothing) && offsets.contains(&LimitOffset::Far);
             !is_window && (other.columns == (left, right) || other.columns == (right, left))
         };
         if limits.iter().skip(at + 1).any(is_near) {
@@ -44,7 +48,7 @@ pub(super) fn enclosed<'e>(condition: &'e Expr, scopes: Scopes<'_>) -> Vec<(&'e 
 }
 
 /// All limits in a condition. A `between` has two.
-fn limits<'e>(condition: &'e Expr, scopes: Scopes<'_>) -> Vec<Limit<'e>> {
+fn limits<'e>(condition: &'e Expr, scopes: LineageScopes<'_>) -> Vec<ColumnLimit<'e>> {
     use Operator::{Gt, GtEq, Lt, LtEq};
     let mut found = Vec::new();
     // The closure never returns an error.
@@ -73,7 +77,11 @@ fn limits<'e>(condition: &'e Expr, scopes: Scopes<'_>) -> Vec<Limit<'e>> {
     found
 }
 
-fn limit<'e>(left: &'e Expr, right: &'e Expr, scopes: Scopes<'_>) -> Option<Limit<'e>> {
+fn limit<'e>(
+    left: &'e Expr,
+    right: &'e Expr,
+    scopes: LineageScopes<'_>,
+) -> Option<ColumnLimit<'e>> {
     let mut added = Vec::new();
     // `a - b < 1` is the same limit as `a < b + 1`.
     let of_difference = |side: &'e Expr, other: &'e Expr| match without_wrappers(side) {
@@ -116,8 +124,8 @@ fn limit<'e>(left: &'e Expr, right: &'e Expr, scopes: Scopes<'_>) -> Option<Limi
         .into_iter()
         .map(|constant| offset(constant, is_date))
         .max()
-        .unwrap_or(Offset::Nothing);
-    Some(Limit { columns, offset })
+        .unwrap_or(LimitOffset::Nothing);
+    Some(ColumnLimit { columns, offset })
 }
 
 /// The column in `column + 1` and in `lower(column)`. `added` gets what changes it.
@@ -156,9 +164,9 @@ fn without_constants<'e>(expr: &'e Expr, added: &mut Vec<&'e Expr>) -> &'e Expr 
 }
 
 /// The difference of two dates is a number of days.
-fn offset(constant: &Expr, is_date: bool) -> Offset {
+fn offset(constant: &Expr, is_date: bool) -> LimitOffset {
     let Expr::Literal(value, _) = without_wrappers(constant) else {
-        return Offset::Near;
+        return LimitOffset::Near;
     };
     let (months, days, rest) = match value {
         ScalarValue::IntervalYearMonth(Some(months)) => (*months, 0, 0),
@@ -170,12 +178,12 @@ fn offset(constant: &Expr, is_date: bool) -> Offset {
             _ if ScalarValue::new_zero(&number.data_type()).is_ok_and(|zero| zero == *number) => {
                 (0, 0, 0)
             }
-            _ => return Offset::Near,
+            _ => return LimitOffset::Near,
         },
     };
     match (months, days, rest) {
-        (0, 0, 0) => Offset::Nothing,
-        (0, days, _) if days.saturating_abs() < MONTH => Offset::Near,
-        _ => Offset::Far,
+        (0, 0, 0) => LimitOffset::Nothing,
+        (0, days, _) if days.saturating_abs() < MONTH => LimitOffset::Near,
+        _ => LimitOffset::Far,
     }
 }

@@ -9,12 +9,14 @@ mod limits;
 mod operators;
 mod trace;
 
-pub(crate) use column::ColumnLineage;
+pub(crate) use column::PlanColumn;
 pub(crate) use operators::null_with;
 
-use super::nulls::{ColumnSet, Scope};
+use super::nulls::{ColumnSet, NullabilityScope};
 use super::properties::ExprProperties;
-use column::{Scopes, SourceColumns, mark_column_not_null, mark_not_null, merge, nullability};
+use column::{
+    LineageScopes, SourceColumns, mark_column_not_null, mark_not_null, merge, nullability,
+};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Column, DFSchema, JoinType};
 use datafusion::logical_expr::utils::{grouping_set_to_exprlist, merge_schema};
@@ -29,7 +31,7 @@ use trace::TracedSubquery;
 
 /// The lineage of a whole plan.
 #[derive(Debug, Default)]
-pub(crate) struct Lineage {
+pub(crate) struct PlanLineage {
     /// The columns that determine which rows are in the output, and in which order.
     pub(crate) row_influences: SourceColumns,
     pub(crate) views: BTreeSet<String>,
@@ -37,16 +39,16 @@ pub(crate) struct Lineage {
     /// The reason if `row_influences` may be incomplete.
     pub(crate) opaque_rows: Option<String>,
     /// The schemas and columns that a subquery can read from outer queries.
-    outer: Vec<(DFSchema, Vec<ColumnLineage>)>,
+    outer: Vec<(DFSchema, Vec<PlanColumn>)>,
     /// Columns of outer queries that a condition compares for equality, with the other side.
-    outer_equals: Vec<(Column, ColumnLineage)>,
+    outer_equals: Vec<(Column, PlanColumn)>,
     /// The subqueries that are traced already, by the address of their plan.
     subqueries: FxHashMap<usize, TracedSubquery>,
 }
 
-impl Lineage {
+impl PlanLineage {
     /// Returns the columns of a plan.
-    pub(crate) fn trace_plan(&mut self, plan: &LogicalPlan) -> Vec<ColumnLineage> {
+    pub(crate) fn trace_plan(&mut self, plan: &LogicalPlan) -> Vec<PlanColumn> {
         self.add_properties(plan);
 
         match plan {
@@ -56,7 +58,7 @@ impl Lineage {
                 plan.schema()
                     .fields()
                     .iter()
-                    .map(|field| ColumnLineage::of_view(&view, field))
+                    .map(|field| PlanColumn::of_view(&view, field))
                     .collect()
             }
             LogicalPlan::SubqueryAlias(alias) => self.trace_plan(&alias.input),
@@ -78,7 +80,7 @@ impl Lineage {
                 self.equate(equalities, &mut [(schema, &mut input)]);
 
                 let nullable = nullability(&input);
-                let not_null = Scope {
+                let not_null = NullabilityScope {
                     schema,
                     nullable: &nullable,
                 }
@@ -114,7 +116,7 @@ impl Lineage {
             }
             LogicalPlan::Distinct(Distinct::On(on)) => {
                 let input = self.trace_plan(&on.input);
-                let scopes: Scopes<'_> = &[(on.input.schema(), &input)];
+                let scopes: LineageScopes<'_> = &[(on.input.schema(), &input)];
                 for expr in &on.on_expr {
                     self.choose_rows(expr, scopes);
                 }
@@ -125,7 +127,7 @@ impl Lineage {
             }
             LogicalPlan::Values(values) => self.trace_values(values),
             LogicalPlan::EmptyRelation(empty) => {
-                vec![ColumnLineage::default(); empty.schema.fields().len()]
+                vec![PlanColumn::default(); empty.schema.fields().len()]
             }
             LogicalPlan::Unnest(unnest) => self.trace_unnest(unnest),
             other => {
@@ -141,13 +143,13 @@ impl Lineage {
                         .next()
                         .unwrap_or("this part")
                 );
-                vec![ColumnLineage::opaque(&reason); other.schema().fields().len()]
+                vec![PlanColumn::opaque(&reason); other.schema().fields().len()]
             }
         }
     }
 
-    fn trace_union(&mut self, union: &Union) -> Vec<ColumnLineage> {
-        let inputs: Vec<Vec<ColumnLineage>> = union
+    fn trace_union(&mut self, union: &Union) -> Vec<PlanColumn> {
+        let inputs: Vec<Vec<PlanColumn>> = union
             .inputs
             .iter()
             .map(|input| self.trace_plan(input))
@@ -160,7 +162,7 @@ impl Lineage {
         let width = inputs.first().map_or(0, Vec::len);
 
         let column = |at: usize| {
-            let mut all = ColumnLineage::default();
+            let mut all = PlanColumn::default();
             let how = if has_constants(at) {
                 Dependence::new(Influence::Identity, MaskSet::BESIDE_CONSTANTS)
             } else {
@@ -176,9 +178,9 @@ impl Lineage {
         (0..width).map(column).collect()
     }
 
-    fn trace_values(&mut self, values: &Values) -> Vec<ColumnLineage> {
+    fn trace_values(&mut self, values: &Values) -> Vec<PlanColumn> {
         let schema = DFSchema::empty();
-        let scope = Scope {
+        let scope = NullabilityScope {
             schema: &schema,
             nullable: &[],
         };
@@ -191,9 +193,9 @@ impl Lineage {
         };
 
         let column = |index: usize| {
-            let mut column = ColumnLineage {
+            let mut column = PlanColumn {
                 nullable: nullable(index),
-                ..ColumnLineage::default()
+                ..PlanColumn::default()
             };
             // A lateral `values` can read columns of the outer query.
             for value in values.values.iter().filter_map(|row| row.get(index)) {
@@ -204,12 +206,12 @@ impl Lineage {
         (0..values.schema.fields().len()).map(column).collect()
     }
 
-    fn trace_unnest(&mut self, unnest: &Unnest) -> Vec<ColumnLineage> {
+    fn trace_unnest(&mut self, unnest: &Unnest) -> Vec<PlanColumn> {
         let input = self.trace_plan(&unnest.input);
         let column = |index: &usize| {
-            let mut column = ColumnLineage {
+            let mut column = PlanColumn {
                 nullable: true,
-                ..ColumnLineage::default()
+                ..PlanColumn::default()
             };
             match input.get(*index) {
                 Some(list) => column.add(list, Influence::Transformation),
@@ -217,7 +219,7 @@ impl Lineage {
             }
             column
         };
-        let columns: Vec<ColumnLineage> = unnest.dependency_indices.iter().map(column).collect();
+        let columns: Vec<PlanColumn> = unnest.dependency_indices.iter().map(column).collect();
         let lists = unnest
             .exec_columns
             .iter()
@@ -240,10 +242,10 @@ impl Lineage {
         &mut self,
         exprs: &[Expr],
         schema: &DFSchema,
-        input: &[ColumnLineage],
-    ) -> Vec<ColumnLineage> {
+        input: &[PlanColumn],
+    ) -> Vec<PlanColumn> {
         let nullable = nullability(input);
-        let scope = Scope {
+        let scope = NullabilityScope {
             schema,
             nullable: &nullable,
         };
@@ -251,7 +253,7 @@ impl Lineage {
             .iter()
             .map(|expr| {
                 let lineage = self.lineage_of(expr, &[(schema, input)], Influence::Identity);
-                ColumnLineage {
+                PlanColumn {
                     nullable: scope.nullable(expr, &ColumnSet::new()),
                     ..lineage
                 }
@@ -259,21 +261,21 @@ impl Lineage {
             .collect()
     }
 
-    /// Records that the value of `expr` determines the rows: the rule of [`runi_model::sql::Operator::Choice`].
-    fn choose_rows(&mut self, expr: &Expr, scopes: Scopes<'_>) {
+    /// Records that the value of `expr` determines the rows: the rule of [`runi_model::sql::OperatorKind::Choice`].
+    fn choose_rows(&mut self, expr: &Expr, scopes: LineageScopes<'_>) {
         let column = self.lineage_of(expr, scopes, Influence::Transformation);
         self.add_row_influences([&column]);
         self.opaque_rows = self.opaque_rows.take().or(column.opaque);
     }
 
     /// Records that the values of these columns determine the rows.
-    fn add_row_influences<'c>(&mut self, columns: impl IntoIterator<Item = &'c ColumnLineage>) {
+    fn add_row_influences<'c>(&mut self, columns: impl IntoIterator<Item = &'c PlanColumn>) {
         for column in columns {
             merge(&mut self.row_influences, column.from.clone());
         }
     }
 
-    fn join(&mut self, join: &Join) -> Vec<ColumnLineage> {
+    fn join(&mut self, join: &Join) -> Vec<PlanColumn> {
         let (left_schema, right_schema) = (join.left.schema(), join.right.schema());
         let mut left = self.trace_plan(&join.left);
 
@@ -291,8 +293,8 @@ impl Lineage {
             .collect();
         self.equate(lateral, &mut [(left_schema, &mut left)]);
 
-        let mut deciding = ColumnLineage::default();
-        let scopes: Scopes<'_> = &[(left_schema, &left), (right_schema, &right)];
+        let mut deciding = PlanColumn::default();
+        let scopes: LineageScopes<'_> = &[(left_schema, &left), (right_schema, &right)];
         let exprs = join.on.iter().flat_map(|(l, r)| [l, r]).chain(&join.filter);
         for expr in exprs {
             self.trace_expr(
@@ -336,7 +338,7 @@ impl Lineage {
             left.iter_mut().for_each(|column| column.nullable = true);
         }
 
-        let mark = ColumnLineage {
+        let mark = PlanColumn {
             nullable: false,
             ..deciding
         };
@@ -349,7 +351,7 @@ impl Lineage {
         }
     }
 
-    fn aggregate(&mut self, aggregate: &Aggregate) -> Vec<ColumnLineage> {
+    fn aggregate(&mut self, aggregate: &Aggregate) -> Vec<PlanColumn> {
         let mut input = self.trace_plan(&aggregate.input);
         let schema = aggregate.input.schema();
         let equalities = self.equalities_in_aggregates(&aggregate.aggr_expr, &[(schema, &input)]);
@@ -360,7 +362,7 @@ impl Lineage {
             Ok(groups) => groups.into_iter().cloned().collect(),
             Err(_) => {
                 return vec![
-                    ColumnLineage::opaque("grouping sets are not traced");
+                    PlanColumn::opaque("grouping sets are not traced");
                     aggregate.schema.fields().len()
                 ];
             }
@@ -370,13 +372,13 @@ impl Lineage {
         self.add_row_influences(&columns);
         if sets {
             columns.iter_mut().for_each(|column| column.nullable = true);
-            columns.push(ColumnLineage::default());
+            columns.push(PlanColumn::default());
         }
 
         let mut aggregates = self.columns(&aggregate.aggr_expr, schema, &input);
         if !groups.is_empty() && !sets {
             let nullable = nullability(&input);
-            let scope = Scope {
+            let scope = NullabilityScope {
                 schema,
                 nullable: &nullable,
             };
@@ -391,7 +393,7 @@ impl Lineage {
 }
 
 /// Whether an aggregate can be null. A group is never empty.
-fn aggregate_nullable(expr: &Expr, scope: &Scope<'_>) -> bool {
+fn aggregate_nullable(expr: &Expr, scope: &NullabilityScope<'_>) -> bool {
     match expr {
         Expr::Alias(alias) => aggregate_nullable(&alias.expr, scope),
         Expr::AggregateFunction(function)

@@ -1,4 +1,4 @@
-//! Finds the [`Operator`] of an expression. Its rule says how the result depends on the parts.
+//! Finds the [`OperatorKind`] of an expression. Its rule says how the result depends on the parts.
 
 use crate::analysis::nulls::is_not_null_literal;
 use crate::functions::bounded::CONCAT;
@@ -10,7 +10,7 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, Operator as SqlOperator};
 use regex_syntax::hir::{Class, HirKind};
-use runi_model::sql::{MaskSet, Operator};
+use runi_model::sql::{MaskSet, OperatorKind};
 
 /// Functions that are null only if all of their arguments are, or never.
 const NULL_ONLY_FROM_NULLS: &[&str] = &[
@@ -45,10 +45,10 @@ const NULL_WITHOUT_VALUES: &[&str] = &[
 ];
 
 /// The operator of an expression for its direct parts. In case of doubt, their values decide whether the result is null.
-pub(super) fn operator(expr: &Expr) -> Operator {
+pub(super) fn operator(expr: &Expr) -> OperatorKind {
     let is_computation = match expr {
         Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::IsUnknown(_) | Expr::IsNotUnknown(_) => {
-            return Operator::Presence;
+            return OperatorKind::Presence;
         }
         // `false and null` is false, `true and null` is null.
         Expr::BinaryExpr(binary) => !matches!(binary.op, SqlOperator::And | SqlOperator::Or),
@@ -78,9 +78,9 @@ pub(super) fn operator(expr: &Expr) -> Operator {
     };
 
     if is_computation {
-        Operator::Computation
+        OperatorKind::Computation
     } else {
-        Operator::Condition
+        OperatorKind::Condition
     }
 }
 
@@ -163,11 +163,11 @@ fn without_default(expr: &Expr) -> &Expr {
 }
 
 /// The operator of an aggregate for its arguments.
-pub(super) fn aggregate(name: &str) -> Operator {
+pub(super) fn aggregate(name: &str) -> OperatorKind {
     match name {
-        "count" => Operator::Presence,
-        name if NULL_WITHOUT_VALUES.contains(&name) => Operator::Aggregate,
-        _ => Operator::Condition,
+        "count" => OperatorKind::Presence,
+        name if NULL_WITHOUT_VALUES.contains(&name) => OperatorKind::Aggregate,
+        _ => OperatorKind::Condition,
     }
 }
 
@@ -374,7 +374,7 @@ pub(crate) fn null_with(expr: &Expr) -> Option<&Expr> {
         Expr::Alias(alias) => null_with(&alias.expr),
         Expr::Cast(cast) => null_with(&cast.expr),
         Expr::Not(inner) | Expr::Negative(inner) => null_with(inner),
-        Expr::BinaryExpr(binary) if operator(expr) == Operator::Computation => {
+        Expr::BinaryExpr(binary) if operator(expr) == OperatorKind::Computation => {
             let is_distinct = matches!(
                 binary.op,
                 SqlOperator::IsDistinctFrom | SqlOperator::IsNotDistinctFrom

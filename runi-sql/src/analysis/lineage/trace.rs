@@ -1,7 +1,7 @@
 //! Finds the columns that an expression reads, also in subqueries and from outer queries.
 
-use super::Lineage;
-use super::column::{ColumnLineage, Scopes, SourceColumns, compose, find_column, merge};
+use super::PlanLineage;
+use super::column::{LineageScopes, PlanColumn, SourceColumns, compose, find_column, merge};
 use super::operators::{
     aggregate, compared_with_blank, makes_blank_null, masks_after, masks_after_aggregate,
     null_with, operator, without_wrappers,
@@ -12,31 +12,31 @@ use datafusion::common::Column;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::expr::{AggregateFunction, Case, WindowFunction};
 use datafusion::logical_expr::{Expr, ExprSchemable, Subquery, WindowFunctionDefinition};
-use runi_model::sql::{Dependence, Influence, MaskSet, Operator};
+use runi_model::sql::{Dependence, Influence, MaskSet, OperatorKind};
 use std::sync::Arc;
 
 /// What is known about a traced subquery.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TracedSubquery {
-    pub(super) columns: Vec<ColumnLineage>,
+    pub(super) columns: Vec<PlanColumn>,
     /// The columns that determine its rows.
     pub(super) rows: SourceColumns,
     /// Columns of outer queries that a condition of the subquery compares for equality, with the other side.
-    pub(super) equals: Vec<(Column, ColumnLineage)>,
+    pub(super) equals: Vec<(Column, PlanColumn)>,
 }
 
 /// An operator, and the masks that still hide its parts in the result.
-type Rule = (Operator, MaskSet);
+type MaskingRule = (OperatorKind, MaskSet);
 
-impl Lineage {
+impl PlanLineage {
     /// The columns that `expr` reads. The result does not say whether `expr` can be null.
     pub(crate) fn lineage_of(
         &mut self,
         expr: &Expr,
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
         how: impl Into<Dependence>,
-    ) -> ColumnLineage {
-        let mut lineage = ColumnLineage::default();
+    ) -> PlanColumn {
+        let mut lineage = PlanColumn::default();
         self.trace_expr(expr, scopes, how.into(), &mut lineage);
         lineage
     }
@@ -45,11 +45,11 @@ impl Lineage {
     /// `how` says.
     fn read(
         &mut self,
-        (operator, masks): Rule,
+        (operator, masks): MaskingRule,
         part: &Expr,
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
         how: Dependence,
-        into: &mut ColumnLineage,
+        into: &mut PlanColumn,
     ) {
         let (cell, rows) = operator.rule();
         if let Some(influence) = cell {
@@ -69,9 +69,9 @@ impl Lineage {
     pub(super) fn trace_expr(
         &mut self,
         expr: &Expr,
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
         how: Dependence,
-        into: &mut ColumnLineage,
+        into: &mut PlanColumn,
     ) {
         match expr {
             Expr::Alias(alias) => self.trace_expr(&alias.expr, scopes, how, into),
@@ -104,7 +104,7 @@ impl Lineage {
             }
             Expr::InSubquery(within) => {
                 self.read(
-                    (Operator::Condition, MaskSet::NONE),
+                    (OperatorKind::Condition, MaskSet::NONE),
                     &within.expr,
                     scopes,
                     how,
@@ -114,7 +114,7 @@ impl Lineage {
             }
             Expr::SetComparison(comparison) => {
                 self.read(
-                    (Operator::Condition, MaskSet::NONE),
+                    (OperatorKind::Condition, MaskSet::NONE),
                     &comparison.expr,
                     scopes,
                     how,
@@ -132,7 +132,7 @@ impl Lineage {
             {
                 function.args.iter().for_each(|part| {
                     self.read(
-                        (Operator::Condition, MaskSet::NONE),
+                        (OperatorKind::Condition, MaskSet::NONE),
                         part,
                         scopes,
                         how,
@@ -148,7 +148,7 @@ impl Lineage {
                     .or(MaskSet::ALONE)
                     .or(MaskSet::EVERY);
                 self.read(
-                    (Operator::Computation, masks_after(expr).and(masks)),
+                    (OperatorKind::Computation, masks_after(expr).and(masks)),
                     &cast.expr,
                     scopes,
                     how,
@@ -158,7 +158,7 @@ impl Lineage {
             // Whether a text is empty is as public as whether it is null.
             Expr::BinaryExpr(_) | Expr::InList(_) if let Some(text) = compared_with_blank(expr) => {
                 self.read(
-                    (Operator::Presence, MaskSet::NONE),
+                    (OperatorKind::Presence, MaskSet::NONE),
                     text,
                     scopes,
                     Dependence::BLANK.then(how),
@@ -175,7 +175,7 @@ impl Lineage {
             {
                 function.args.iter().for_each(|of| {
                     self.read(
-                        (Operator::Presence, MaskSet::NONE),
+                        (OperatorKind::Presence, MaskSet::NONE),
                         of,
                         scopes,
                         Dependence::BLANK.then(how),
@@ -203,16 +203,16 @@ impl Lineage {
         &mut self,
         expr: &Expr,
         case: &Case,
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
         how: Dependence,
-        into: &mut ColumnLineage,
+        into: &mut PlanColumn,
     ) {
         // If all results are null in the same rows, the conditions do not decide where there is a value.
         let decided_by = null_with(expr);
         let condition = if decided_by.is_some() {
-            Operator::Computation
+            OperatorKind::Computation
         } else {
-            Operator::Condition
+            OperatorKind::Condition
         };
 
         // If all results are values of one column, conditions on the same column say nothing more about it.
@@ -243,15 +243,15 @@ impl Lineage {
         } else {
             MaskSet::SOME
         };
-        results.for_each(|part| self.read((Operator::Branch, masks), part, scopes, how, into));
+        results.for_each(|part| self.read((OperatorKind::Branch, masks), part, scopes, how, into));
     }
 
     fn trace_aggregate(
         &mut self,
         function: &AggregateFunction,
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
         how: Dependence,
-        into: &mut ColumnLineage,
+        into: &mut PlanColumn,
     ) {
         let params = &function.params;
         let name = function.func.name();
@@ -274,16 +274,16 @@ impl Lineage {
             .into_iter()
             .chain(params.order_by.iter().map(|by| &by.expr))
         {
-            self.read((Operator::Key, MaskSet::NONE), part, scopes, how, into);
+            self.read((OperatorKind::Key, MaskSet::NONE), part, scopes, how, into);
         }
     }
 
     fn trace_window(
         &mut self,
         function: &WindowFunction,
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
         how: Dependence,
-        into: &mut ColumnLineage,
+        into: &mut PlanColumn,
     ) {
         let argument = match &function.fun {
             WindowFunctionDefinition::AggregateUDF(udf) => {
@@ -299,7 +299,7 @@ impl Lineage {
             // The second one says which row has the value.
             self.read(
                 if at == 1 {
-                    (Operator::Condition, MaskSet::NONE)
+                    (OperatorKind::Condition, MaskSet::NONE)
                 } else {
                     argument
                 },
@@ -313,25 +313,24 @@ impl Lineage {
             }
         }
 
-        params
-            .filter
-            .iter()
-            .for_each(|part| self.read((Operator::Key, MaskSet::NONE), part, scopes, how, into));
+        params.filter.iter().for_each(|part| {
+            self.read((OperatorKind::Key, MaskSet::NONE), part, scopes, how, into)
+        });
         for key in params
             .partition_by
             .iter()
             .chain(params.order_by.iter().map(|by| &by.expr))
         {
-            self.read((Operator::Key, MaskSet::NONE), key, scopes, how, into);
+            self.read((OperatorKind::Key, MaskSet::NONE), key, scopes, how, into);
         }
     }
 
     fn trace_membership(
         &mut self,
         subquery: &Subquery,
-        scopes: Scopes<'_>,
+        scopes: LineageScopes<'_>,
         how: Dependence,
-        into: &mut ColumnLineage,
+        into: &mut PlanColumn,
     ) {
         let traced = self.subquery(subquery, scopes);
         for column in traced.columns {
@@ -347,7 +346,11 @@ impl Lineage {
     }
 
     /// Traces a subquery. Its rows also count as an influence on the rows of the whole query.
-    pub(super) fn subquery(&mut self, subquery: &Subquery, scopes: Scopes<'_>) -> TracedSubquery {
+    pub(super) fn subquery(
+        &mut self,
+        subquery: &Subquery,
+        scopes: LineageScopes<'_>,
+    ) -> TracedSubquery {
         // A condition is read for its value and for its equalities. Without this, the work would double with each level of nesting.
         let key = Arc::as_ptr(&subquery.subquery) as usize;
         if let Some(traced) = self.subqueries.get(&key) {
@@ -380,7 +383,7 @@ impl Lineage {
 }
 
 /// Whether a cast keeps numbers as numbers, and dates and times as such.
-fn is_same_kind(from: &Expr, to: &DataType, scopes: Scopes<'_>) -> bool {
+fn is_same_kind(from: &Expr, to: &DataType, scopes: LineageScopes<'_>) -> bool {
     let is_time = |ty: &DataType| matches!(ty, DataType::Date32 | DataType::Timestamp(..));
     let from = scopes
         .iter()
@@ -389,7 +392,7 @@ fn is_same_kind(from: &Expr, to: &DataType, scopes: Scopes<'_>) -> bool {
 }
 
 /// Whether it is a column that has the values of a source's column.
-fn is_unchanged(expr: &Expr, scopes: Scopes<'_>) -> bool {
+fn is_unchanged(expr: &Expr, scopes: LineageScopes<'_>) -> bool {
     let Expr::Column(column) = without_wrappers(expr) else {
         return false;
     };
@@ -397,7 +400,7 @@ fn is_unchanged(expr: &Expr, scopes: Scopes<'_>) -> bool {
         .is_some_and(|column| column.from.values().all(|how| how.masks.has(MaskSet::HASH)))
 }
 
-fn is_struct(expr: &Expr, scopes: Scopes<'_>) -> bool {
+fn is_struct(expr: &Expr, scopes: LineageScopes<'_>) -> bool {
     scopes
         .iter()
         .any(|(schema, _)| matches!(expr.get_type(*schema), Ok(DataType::Struct(_))))
@@ -414,7 +417,7 @@ fn is_subquery(expr: &Expr) -> bool {
     )
 }
 
-fn add_read(found: Option<&ColumnLineage>, name: &str, how: Dependence, into: &mut ColumnLineage) {
+fn add_read(found: Option<&PlanColumn>, name: &str, how: Dependence, into: &mut PlanColumn) {
     match found {
         Some(found) => into.add(found, how),
         None => into.opaque = Some(format!("`{name}` is not traced")),

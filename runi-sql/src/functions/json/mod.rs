@@ -4,10 +4,10 @@ mod operators;
 mod path;
 
 pub(super) use operators::JsonOperators;
-pub(crate) use operators::{refuse_unnest, replace_cast};
+pub(crate) use operators::{reject_unnest, replace_cast};
 
 use super::shared::{all_scalar, columnar};
-use crate::messages::refused;
+use crate::messages::rejected;
 use arrow::array::{
     Array, ArrayRef, AsArray, BooleanArray, Int64Array, ListArray, StringViewArray, new_empty_array,
 };
@@ -19,7 +19,7 @@ use datafusion::logical_expr::{
     ColumnarValue, DocSection, Documentation, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Volatility,
 };
-use path::Path;
+use path::JsonPath;
 use runi_io::json::{self, JsonText, is_json};
 use runi_io::types::type_name;
 use std::borrow::Cow;
@@ -41,7 +41,7 @@ impl From<JsonError> for DataFusionError {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Function {
+pub(crate) enum JsonOperation {
     Extract,
     ExtractString,
     Exists,
@@ -58,7 +58,7 @@ pub(crate) enum Function {
     Text,
 }
 
-impl Function {
+impl JsonOperation {
     /// Those that SQL can call by their names.
     const NAMED: [Self; 10] = [
         Self::Extract,
@@ -274,17 +274,17 @@ fn find<'a>(
         let indices = cast(paths, &DataType::Int64)?;
         return Ok(values
             .zip(indices.as_primitive::<Int64Type>())
-            .map(|(value, index)| Path::index(index?).find(value?))
+            .map(|(value, index)| JsonPath::index(index?).find(value?))
             .collect());
     }
 
     let paths = json::texts(paths)?;
     let mut found = Vec::with_capacity(texts.len());
     // Most calls have the same path in all rows.
-    let mut last = ("$", Path::default());
+    let mut last = ("$", JsonPath::default());
     for (value, path) in values.zip(&paths) {
         if let Some(path) = path.filter(|path| *path != last.0) {
-            last = (path, Path::parse(path).map_err(JsonError::Path)?);
+            last = (path, JsonPath::parse(path).map_err(JsonError::Path)?);
         }
         found.push(path.and(value).and_then(|value| last.1.find(value)));
     }
@@ -328,7 +328,7 @@ fn kind(value: JsonText<'_>) -> &'static str {
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct JsonFunction {
-    function: Function,
+    function: JsonOperation,
     signature: Signature,
     documentation: Documentation,
 }
@@ -373,9 +373,9 @@ impl ScalarUDFImpl for JsonFunction {
             .scalar_arguments
             .get(1)
             .and_then(|path| (*path)?.try_as_str()?)
-            && let Err(why) = Path::parse(path)
+            && let Err(why) = JsonPath::parse(path)
         {
-            return refused(
+            return rejected(
                 format!("`{path}` is not a valid JSON path: {why}"),
                 "write a path such as `$.items[0].\"unit price\"`",
             );

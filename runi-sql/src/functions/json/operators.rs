@@ -1,7 +1,7 @@
 //! The operators and casts of JSON values, which all become calls.
 
-use super::Function;
-use crate::messages::refused;
+use super::JsonOperation;
+use crate::messages::rejected;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{
     ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr,
@@ -22,8 +22,8 @@ impl ExprPlanner for JsonOperators {
         _: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
         let function = match expr.op {
-            BinaryOperator::Arrow => Function::Extract,
-            BinaryOperator::LongArrow => Function::ExtractString,
+            BinaryOperator::Arrow => JsonOperation::Extract,
+            BinaryOperator::LongArrow => JsonOperation::ExtractString,
             _ => return Ok(PlannerResult::Original(expr)),
         };
         Ok(PlannerResult::Planned(
@@ -43,23 +43,23 @@ impl ExprPlanner for JsonOperators {
             GetFieldAccess::NamedStructField { name } => lit(name),
             GetFieldAccess::ListIndex { key } => *key,
             GetFieldAccess::ListRange { .. } => {
-                return refused(
+                return rejected(
                     "a `json` has no slices",
                     "slice the list `json_array_elements(…)`",
                 );
             }
         };
         Ok(PlannerResult::Planned(
-            Function::Extract.call(vec![access.expr, path]),
+            JsonOperation::Extract.call(vec![access.expr, path]),
         ))
     }
 }
 
-/// Refuses `unnest` of a `json`, which would take the struct around its text apart.
+/// Rejects `unnest` of a `json`, which would take the struct around its text apart.
 ///
 /// # Errors
 /// When a column has this type.
-pub(crate) fn refuse_unnest(unnest: &Unnest) -> Result<()> {
+pub(crate) fn reject_unnest(unnest: &Unnest) -> Result<()> {
     let fields = unnest.input.schema().fields();
     if unnest
         .struct_type_columns
@@ -67,7 +67,7 @@ pub(crate) fn refuse_unnest(unnest: &Unnest) -> Result<()> {
         .filter_map(|at| fields.get(*at))
         .any(|field| is_json(field.data_type()))
     {
-        return refused(
+        return rejected(
             "`unnest` needs a list, but this is a `json`",
             "write `unnest(json_array_elements(…))`",
         );
@@ -91,18 +91,19 @@ pub(crate) fn replace_cast(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
     };
 
     let function = match (is_json(&from), is_json(to)) {
-        (false, true) if from.is_string() && is_try => Function::TryParse,
-        (false, true) if from.is_string() => Function::Parse,
-        (false, true) => Function::ToJson,
-        (true, false) if to.is_string() => Function::Text,
+        (false, true) if from.is_string() && is_try => JsonOperation::TryParse,
+        (false, true) if from.is_string() => JsonOperation::Parse,
+        (false, true) => JsonOperation::ToJson,
+        (true, false) if to.is_string() => JsonOperation::Text,
         (true, false) if to.is_nested() => {
-            return refused(
+            return rejected(
                 format!("a `json` cannot be cast to {}", type_name(to)),
                 "take it apart with `->>` and `json_array_elements`",
             );
         }
         (true, false) => {
-            **value = Function::ExtractString.call(vec![std::mem::take(&mut **value), lit("$")]);
+            **value =
+                JsonOperation::ExtractString.call(vec![std::mem::take(&mut **value), lit("$")]);
             return Ok(true);
         }
         _ => return Ok(false),

@@ -22,7 +22,7 @@ pub(crate) enum JsonPathError {
 }
 
 #[derive(Debug)]
-enum Step {
+enum JsonPathStep {
     Key(String),
     /// From 0. A negative one counts from the end.
     Index(i64),
@@ -31,11 +31,11 @@ enum Step {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Path(Vec<Step>);
+pub(super) struct JsonPath(Vec<JsonPathStep>);
 
-impl Path {
+impl JsonPath {
     pub(super) fn index(index: i64) -> Self {
-        Self(vec![Step::Index(index)])
+        Self(vec![JsonPathStep::Index(index)])
     }
 
     /// # Errors
@@ -45,7 +45,7 @@ impl Path {
             return Ok(Self(
                 pointer
                     .split('/')
-                    .map(|part| Step::Either(part.replace("~1", "/").replace("~0", "~")))
+                    .map(|part| JsonPathStep::Either(part.replace("~1", "/").replace("~0", "~")))
                     .collect(),
             ));
         }
@@ -54,7 +54,7 @@ impl Path {
             Some(rest) => rest,
             None if text.is_empty() => text,
             None if text == "*" => return Err(JsonPathError::Wildcard),
-            None => return Ok(Self(vec![Step::Key(text.to_owned())])),
+            None => return Ok(Self(vec![JsonPathStep::Key(text.to_owned())])),
         };
 
         let mut steps = Vec::new();
@@ -79,19 +79,19 @@ impl Path {
     /// If an object has a key twice, the first value counts.
     pub(super) fn find<'a>(&self, value: JsonText<'a>) -> Option<JsonText<'a>> {
         self.0.iter().try_fold(value, |value, step| match step {
-            Step::Either(text) if value.0.starts_with('[') => {
+            JsonPathStep::Either(text) if value.0.starts_with('[') => {
                 let index = text
                     .parse::<usize>()
                     .ok()
                     .filter(|index| index.to_string() == *text)?;
                 value.items().get(index).copied()
             }
-            Step::Key(key) | Step::Either(key) => value
+            JsonPathStep::Key(key) | JsonPathStep::Either(key) => value
                 .entries()
                 .into_iter()
                 .find(|(own, _)| own == key)
                 .map(|(_, value)| value),
-            Step::Index(index) => {
+            JsonPathStep::Index(index) => {
                 let (items, distance) =
                     (value.items(), usize::try_from(index.unsigned_abs()).ok()?);
                 items
@@ -107,21 +107,21 @@ impl Path {
 }
 
 /// A step, and the text after it.
-type Parsed<'a> = Result<(Step, &'a str), JsonPathError>;
+type ParsedPathStep<'a> = Result<(JsonPathStep, &'a str), JsonPathError>;
 
-fn key(text: &str) -> Parsed<'_> {
+fn key(text: &str) -> ParsedPathStep<'_> {
     match text.split_at(text.find(['.', '[']).unwrap_or(text.len())) {
         ("", _) => Err(JsonPathError::MissingKey),
         (key, _) if key.starts_with('*') => Err(JsonPathError::Wildcard),
-        (key, rest) => Ok((Step::Key(key.to_owned()), rest)),
+        (key, rest) => Ok((JsonPathStep::Key(key.to_owned()), rest)),
     }
 }
 
-fn quoted_key(text: &str) -> Parsed<'_> {
+fn quoted_key(text: &str) -> ParsedPathStep<'_> {
     let (mut key, mut characters) = (String::new(), text.chars());
     while let Some(character) = characters.next() {
         match character {
-            '"' => return Ok((Step::Key(key), characters.as_str())),
+            '"' => return Ok((JsonPathStep::Key(key), characters.as_str())),
             '\\' if characters.as_str().starts_with(['"', '\\']) => key.extend(characters.next()),
             other => key.push(other),
         }
@@ -129,7 +129,7 @@ fn quoted_key(text: &str) -> Parsed<'_> {
     Err(JsonPathError::UnclosedKey)
 }
 
-fn index(text: &str) -> Parsed<'_> {
+fn index(text: &str) -> ParsedPathStep<'_> {
     let (inside, rest) = text.split_once(']').ok_or(JsonPathError::UnclosedIndex)?;
     if inside == "*" {
         return Err(JsonPathError::Wildcard);
@@ -143,5 +143,5 @@ fn index(text: &str) -> Parsed<'_> {
         .ok()
         .filter(|_| !number.starts_with('+'))
         .ok_or(JsonPathError::InvalidIndex)?;
-    Ok((Step::Index(index), rest))
+    Ok((JsonPathStep::Index(index), rest))
 }

@@ -6,7 +6,7 @@ use crate::error::{CommandError, Exit};
 use crate::keys;
 use crate::shell::{Shell, Tone};
 use clap::Args;
-use runi_lang::workspace::manifest::{KeyOwner, Purpose, TrustedKey};
+use runi_lang::workspace::manifest::{KeyOwner, SignaturePurpose, TrustedKey};
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
@@ -26,7 +26,7 @@ pub(crate) struct KeysGenerateArgs {
     pub until: Option<Date>,
     /// Comma-separated key usages: artifacts, packages, outputs (default: all)
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
-    pub signs: Vec<Purpose>,
+    pub signs: Vec<SignaturePurpose>,
 }
 
 pub(super) fn exec(

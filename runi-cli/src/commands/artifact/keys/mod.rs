@@ -12,7 +12,7 @@ use crate::shell::Shell;
 use crate::{files, workspace};
 use clap::Subcommand;
 use runi_diff::edit::with_key;
-use runi_lang::workspace::manifest::{self, FILE, KeyOwner, Purpose, TrustedKey};
+use runi_lang::workspace::manifest::{self, FILE, KeyOwner, SignaturePurpose, TrustedKey};
 use runi_model::diagnostics::nearest;
 use std::collections::BTreeMap;
 
@@ -90,7 +90,7 @@ fn find(name: &str, keys: &BTreeMap<String, TrustedKey>) -> Result<TrustedKey, C
 }
 
 /// Without `--signs`, a key may sign everything.
-fn new_key(owner: KeyOwner, signs: &[Purpose]) -> TrustedKey {
+fn new_key(owner: KeyOwner, signs: &[SignaturePurpose]) -> TrustedKey {
     let key = TrustedKey::new(owner);
     if signs.is_empty() {
         key

@@ -5,7 +5,7 @@ use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::shell::{Shell, Tone};
 use clap::Args;
-use runi_lang::workspace::manifest::{Identity, KeyOwner, Purpose};
+use runi_lang::workspace::manifest::{KeyOwner, KeylessIdentity, SignaturePurpose};
 use runi_sbom::PublicKey;
 
 #[derive(Debug, Args)]
@@ -24,11 +24,11 @@ pub(crate) struct KeysTrustArgs {
     #[arg(value_name = "PUBLIC_KEY")]
     pub public: String,
     /// OIDC issuer of the identity
-    #[arg(long, value_name = "URL", default_value = Identity::GITHUB)]
+    #[arg(long, value_name = "URL", default_value = KeylessIdentity::GITHUB)]
     pub issuer: String,
     /// Comma-separated key usages: artifacts, packages, outputs (default: all)
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
-    pub signs: Vec<Purpose>,
+    pub signs: Vec<SignaturePurpose>,
 }
 
 pub(super) fn exec(
@@ -39,7 +39,7 @@ pub(super) fn exec(
     super::check_new(&args.name, global)?;
 
     let owner = if args.public.contains("://") || args.public.contains('@') {
-        let identity = Identity {
+        let identity = KeylessIdentity {
             identity: args.public.clone(),
             issuer: args.issuer.clone(),
             repository: None,
@@ -51,7 +51,7 @@ pub(super) fn exec(
             );
         }
         KeyOwner::Identity(identity)
-    } else if args.issuer != Identity::GITHUB {
+    } else if args.issuer != KeylessIdentity::GITHUB {
         return Err(CommandError::ignored_flag("--issuer", "identities"));
     } else {
         KeyOwner::Key {

@@ -11,9 +11,9 @@ use crate::render::diff::to_text;
 use crate::shell::Shell;
 use crate::workspace;
 use clap::Args;
-use runi_diff::git::{CodeOwners, Repository};
-use runi_lang::workspace::manifest::{self, Requirement};
-use runi_lang::workspace::{FileTree, Report};
+use runi_diff::git::{CodeOwners, GitRepository};
+use runi_lang::workspace::manifest::{self, TrustRequirement};
+use runi_lang::workspace::{CheckReport, FileTree};
 use runi_sbom::{
     Artifact, ArtifactContents, ArtifactReference, ArtifactSigner, BuildOrigin, ContentsError,
     Provenance, SigningKey, SourceCommit,
@@ -45,7 +45,7 @@ pub(crate) struct BuildArgs {
 }
 
 pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let repository = Repository::discover(&global.directory().join("repository"))?;
+    let repository = GitRepository::discover(&global.directory().join("repository"))?;
     let commit = repository.resolve(&args.commit)?;
     let tree: Arc<dyn FileTree> = Arc::new(repository.tree(&commit)?.other_workspace(&args.path));
     if tree.stat(manifest::FILE).is_none() {
@@ -72,10 +72,10 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
             sources,
         }) => {
             workspace::print_diagnostics(
-                &Report {
+                &CheckReport {
                     diagnostics: errors,
                     sources,
-                    ..Report::default()
+                    ..CheckReport::default()
                 },
                 DiagnosticFormat::Concise,
                 "",
@@ -159,7 +159,7 @@ fn check_changes(
                 .manifest
                 .policy
                 .require
-                .contains(&Requirement::Changes),
+                .contains(&TrustRequirement::Changes),
         )
     };
 

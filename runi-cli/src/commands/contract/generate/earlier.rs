@@ -2,10 +2,10 @@
 
 use super::{ContractGenArgs, import_options};
 use crate::cli::Global;
-use runi_diff::git::{Repository, Subject};
-use runi_interop::generate::Earlier;
-use runi_interop::import::{Format, Input, import};
-use runi_lang::lower::{Items, read_model};
+use runi_diff::git::{GitRepository, LogSubject};
+use runi_interop::generate::PreviousGeneration;
+use runi_interop::import::{ImportFormat, ImportInput, import};
+use runi_lang::lower::{FileItems, read_model};
 use runi_lang::syntax::FileKind;
 use runi_lang::workspace::FileTree;
 use runi_model::contract::Contract;
@@ -22,7 +22,7 @@ pub(super) fn versions(
     root: &Path,
     args: &ContractGenArgs,
     global: &Global,
-) -> Vec<Earlier> {
+) -> Vec<PreviousGeneration> {
     read(name, source, file, root, args, global).unwrap_or_default()
 }
 
@@ -33,10 +33,10 @@ fn read(
     root: &Path,
     args: &ContractGenArgs,
     global: &Global,
-) -> Option<Vec<Earlier>> {
+) -> Option<Vec<PreviousGeneration>> {
     let format = args
         .from
-        .or_else(|| Format::from_path(source))
+        .or_else(|| ImportFormat::from_path(source))
         .filter(|format| !format.is_sample())?;
     let source_path = global.directory().join(source).canonicalize().ok()?;
     let inside = source_path
@@ -45,7 +45,7 @@ fn read(
         .to_str()?
         .replace('\\', "/");
 
-    let repository = Repository::discover(root).ok()?;
+    let repository = GitRepository::discover(root).ok()?;
     let head = repository.head_commit().ok()?;
 
     // Named types are kept as they are, so that the contract has the same types as before.
@@ -53,7 +53,7 @@ fn read(
     let imported = |bytes: &[u8]| -> Option<Contract> {
         let mut contracts = import(
             format,
-            &Input {
+            &ImportInput {
                 name: source,
                 bytes,
                 path: None,
@@ -70,16 +70,17 @@ fn read(
         }
     };
 
-    let mut versions: Vec<Earlier> = Vec::new();
+    let mut versions: Vec<PreviousGeneration> = Vec::new();
     let mut last_bytes = None;
     for entry in repository
-        .log(&head, Subject::Paths(vec![file.to_owned()]))
+        .log(&head, LogSubject::Paths(vec![file.to_owned()]))
         .ok()?
         .take(MAX_VERSIONS)
     {
         let tree = repository.tree(&entry.ok()?.commit).ok()?;
         let text = String::from_utf8(tree.read(file).ok()?).ok()?;
-        let Items::Contracts(contracts) = read_model(file, FileKind::Contract, &text).items else {
+        let FileItems::Contracts(contracts) = read_model(file, FileKind::Contract, &text).items
+        else {
             break;
         };
         let Some(written) = contracts
@@ -102,7 +103,7 @@ fn read(
                 .unwrap_or_else(|| Contract::new(name)),
         };
         last_bytes = Some(bytes);
-        versions.push(Earlier { written, source });
+        versions.push(PreviousGeneration { written, source });
     }
 
     Some(versions)

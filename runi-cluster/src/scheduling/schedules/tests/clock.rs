@@ -4,7 +4,7 @@ use super::{DAY, HOUR, MINUTE, Replay, Scenario, at, cron, deployment};
 use crate::scheduling::schedules::timestamp;
 use runi_api::v1::run;
 use runi_model::scalar::Duration;
-use runi_model::schedule::{Overlap, Schedule};
+use runi_model::schedule::{OverlapPolicy, Schedule};
 use serde::Deserialize;
 
 #[derive(Debug, Deserialize)]
@@ -179,9 +179,9 @@ fn a_clock_that_was_far_off_silences_nothing() {
 fn a_time_waits_for_the_run_before_or_is_skipped_or_cancels_it() {
     let start = at("2026-01-01T00");
     for (overlap, second, after_the_end) in [
-        (Overlap::Wait, "", "a"),
-        (Overlap::Skip, "(skipped)", ""),
-        (Overlap::Cancel, "a", ""),
+        (OverlapPolicy::Wait, "", "a"),
+        (OverlapPolicy::Skip, "(skipped)", ""),
+        (OverlapPolicy::Cancel, "a", ""),
     ] {
         let mut replay = Replay::new(
             start,
@@ -315,7 +315,7 @@ fn cancelling_loses_no_interval() {
         &[(
             "a",
             Schedule {
-                overlap: Overlap::Cancel,
+                overlap: OverlapPolicy::Cancel,
                 ..cron("0 */12 * * *", "UTC")
             },
             "day",

@@ -7,7 +7,7 @@ use crate::store::Transaction;
 use crate::store::runs::active_runs;
 use crate::store::table::{Key, Plain};
 use crate::store::tests::{open, runtime};
-use runi_model::schedule::{Overlap, Schedule};
+use runi_model::schedule::{OverlapPolicy, Schedule};
 
 #[test]
 fn of_two_schedulers_that_decide_at_once_only_one_starts_the_run() {
@@ -17,7 +17,7 @@ fn of_two_schedulers_that_decide_at_once_only_one_starts_the_run() {
         let deployed = deployment(&[(
             "a",
             Schedule {
-                overlap: Overlap::Cancel,
+                overlap: OverlapPolicy::Cancel,
                 ..cron("0 6 * * *", "UTC")
             },
             "",

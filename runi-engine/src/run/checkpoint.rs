@@ -1,66 +1,66 @@
-//! The position of a scenario with `since=`: what it has read so far.
+//! The checkpoint of a scenario with `since=`: what it has read so far.
 //!
-//! Each table of the scenario stores the position in the same commit as the rows, so any machine can go on from there. If a machine is lost
+//! Each table of the scenario stores the checkpoint in the same commit as the rows, so any machine can go on from there. If a machine is lost
 //! between the commits of two tables, one of them is a batch ahead. The next run then starts before this batch, and replaces it.
 //! A table also lacks a batch if it is new or restored, and the input may have changed since. So a run only replaces what it has read again.
 
 use super::RunOptions;
-use super::identity::{place, series};
-use super::since::{Buckets, Counts, position_name};
-use super::stream::State;
+use super::identity::{place, writer_id};
+use super::since::{CountBuckets, CursorCounts, cursor_name};
+use super::stream::StreamState;
 use crate::error::EngineError;
 use chrono::{DateTime, Utc};
 use runi_io::StorageError;
-use runi_io::connector::Target;
+use runi_io::connector::StateTarget;
 use runi_io::redaction::SourcePrivacy;
-use runi_io::sink::{NO_POSITION, NewPosition, PositionChange};
-use runi_io::source::{Read, ReadBefore, Seen};
+use runi_io::sink::{CheckpointChange, NO_CHECKPOINT, NewCheckpoint};
+use runi_io::source::{ReadBefore, ReadInputs, ReadStamp};
 use runi_model::diagnostics::quoted_list;
 use runi_model::document::DocumentVersion;
-use runi_model::ir::{Pipeline, Route, SinkNode, SourceNode, WriteMode};
+use runi_model::ir::{Pipeline, RowRoute, SinkNode, SourceNode, WriteMode};
 use runi_model::record::{BatchRecord, FileRecord, RunRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 
-/// A larger position is damaged, or an attack. This is enough for about five million files.
+/// A larger checkpoint is damaged, or an attack. This is enough for about five million files.
 const MAX_BYTES: u64 = 1 << 30;
 
 /// What a table stores with a batch.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Position {
+pub(super) struct RunCheckpoint {
     version: DocumentVersion<1>,
     pub(super) id: i64,
-    /// The position at which the batch has started.
+    /// The checkpoint at which the batch has started.
     from: i64,
     /// How many batches came before this one. A stream counts them in its state.
     #[serde(default)]
     number: u64,
     /// See [`BatchRecord::inputs`].
     inputs: Option<String>,
-    before: Read,
-    added: Read,
+    before: ReadInputs,
+    added: ReadInputs,
     /// The files in which the batch has searched for rows with `since=COLUMN`.
     searched: BTreeSet<String>,
-    /// See [`Counts::new`], by the name of the position.
+    /// See [`CursorCounts::new`], by the name of the checkpoint.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    buckets: BTreeMap<String, Buckets>,
+    buckets: BTreeMap<String, CountBuckets>,
     /// The state of a stream before the batch, and after it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) stream: Option<(State, State)>,
-    /// The earlier positions that the stream still has to delete.
+    pub(super) stream: Option<(StreamState, StreamState)>,
+    /// The earlier checkpoints that the stream still has to delete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) recent: Vec<i64>,
 }
 
-impl Position {
-    /// The position after a batch of a stream that has started at the position `from`.
+impl RunCheckpoint {
+    /// The checkpoint after a batch of a stream that has started at the checkpoint `from`.
     pub(super) fn of_stream(
         from: i64,
-        before: State,
-        after: State,
+        before: StreamState,
+        after: StreamState,
         recent: Vec<i64>,
-    ) -> Result<NewPosition, EngineError> {
+    ) -> Result<NewCheckpoint, EngineError> {
         Self {
             id: new_id(),
             from,
@@ -71,12 +71,12 @@ impl Position {
         .to_new()
     }
 
-    fn to_new(&self) -> Result<NewPosition, EngineError> {
-        Ok(NewPosition {
+    fn to_new(&self) -> Result<NewCheckpoint, EngineError> {
+        Ok(NewCheckpoint {
             id: self.id,
             bytes: self
                 .encode()
-                .map_err(EngineError::engine("cannot store what the run has read"))?
+                .map_err(EngineError::context("cannot store what the run has read"))?
                 .into(),
         })
     }
@@ -96,40 +96,40 @@ impl Position {
 
 /// Where a run starts.
 #[derive(Debug)]
-pub(crate) struct Start {
+pub(crate) struct ResumePoint {
     pub(crate) read: ReadBefore,
     id: i64,
-    /// See [`Position::number`], for the next batch.
+    /// See [`RunCheckpoint::number`], for the next batch.
     number: u64,
-    /// What the batch before this position has read, if it is the last one of all tables.
+    /// What the batch before this checkpoint has read, if it is the last one of all tables.
     inputs: Option<String>,
-    /// The position of each table, by the name of its sink. Empty with `--rerun`.
+    /// The checkpoint of each table, by the name of its sink. Empty with `--rerun`.
     found: BTreeMap<String, i64>,
-    /// See [`Position::searched`], for the batch before this position.
+    /// See [`RunCheckpoint::searched`], for the batch before this checkpoint.
     searched: BTreeSet<String>,
-    ahead: Vec<Ahead>,
+    ahead: Vec<AheadTable>,
     reads_all: bool,
     accepts_gaps: bool,
 }
 
 /// A table that has a batch which others lack.
 #[derive(Debug)]
-struct Ahead {
+struct AheadTable {
     sink: String,
     /// Whether the run removes valid rows of this batch.
     loses_rows: bool,
-    batch: Position,
+    batch: RunCheckpoint,
 }
 
-/// A sink, and the position in its table.
-pub(super) type Table<'a> = (&'a SinkNode, Position);
+/// A sink, and the checkpoint in its table.
+pub(super) type CheckpointedSink<'a> = (&'a SinkNode, RunCheckpoint);
 
-impl Start {
+impl ResumePoint {
     /// Asks the tables of the scenario. `None` if its sources always read everything. With `repeats`, the run can repeat a batch that only some
     /// tables have.
     ///
     /// # Errors
-    /// When a table cannot be read, or no run can bring all tables to the same position.
+    /// When a table cannot be read, or no run can bring all tables to the same checkpoint.
     pub(super) fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
@@ -149,13 +149,17 @@ impl Start {
             .filter(|sink| sink.location.format.is_table() && !options.rerun.ignores_checkpoints());
         let mut tables = tables
             .map(|sink| Ok((sink, stored(pipeline, sink, options)?)))
-            .collect::<Result<Vec<Table<'_>>, EngineError>>()?;
+            .collect::<Result<Vec<CheckpointedSink<'_>>, EngineError>>()?;
 
         // What a table held before its last batch is gone, so a scenario that reads it cannot go back.
         let can_go_back = repeats && !pipeline.sources().any(|(_, source)| source.previous);
         let accepts_gaps = options.stream.accepts_gaps;
         let (id, found) = agree(&mut tables, can_go_back, accepts_gaps)?;
-        if !accepts_gaps && tables.iter().any(|(_, position)| position.stream.is_some()) {
+        if !accepts_gaps
+            && tables
+                .iter()
+                .any(|(_, checkpoint)| checkpoint.stream.is_some())
+        {
             return Err(EngineError::StateNotKept {
                 slug: pipeline.slug.clone(),
                 why: "the scenario is no longer a stream".to_owned(),
@@ -163,10 +167,14 @@ impl Start {
         }
 
         let (mut read, mut inputs, mut searched, mut ahead) =
-            (Read::default(), None, BTreeSet::new(), Vec::new());
+            (ReadInputs::default(), None, BTreeSet::new(), Vec::new());
         let number = tables
             .iter()
-            .map(|(_, position)| position.number.saturating_add(u64::from(position.id == id)))
+            .map(|(_, checkpoint)| {
+                checkpoint
+                    .number
+                    .saturating_add(u64::from(checkpoint.id == id))
+            })
             .max()
             .unwrap_or_default();
         for (sink, mut batch) in tables {
@@ -175,9 +183,9 @@ impl Start {
                 read.extend(batch.added);
                 (inputs, searched) = (batch.inputs, batch.searched);
             } else {
-                ahead.push(Ahead {
+                ahead.push(AheadTable {
                     sink: sink.name.clone(),
-                    loses_rows: sink.mode == WriteMode::Append && sink.route != Route::Invalid,
+                    loses_rows: sink.mode == WriteMode::Append && sink.route != RowRoute::Invalid,
                     batch,
                 });
             }
@@ -221,10 +229,10 @@ impl Start {
 
     /// Whether earlier runs have read something.
     pub(super) fn is_later(&self) -> bool {
-        self.id != NO_POSITION
+        self.id != NO_CHECKPOINT
     }
 
-    /// How the position changes with a successful run that has `started` then. `has_rows` is whether any of its sinks has got a row.
+    /// How the checkpoint changes with a successful run that has `started` then. `has_rows` is whether any of its sinks has got a row.
     ///
     /// # Errors
     /// When the run would replace a batch, but has not read all of its inputs again.
@@ -232,11 +240,11 @@ impl Start {
         &self,
         pipeline: &Pipeline,
         record: &RunRecord,
-        counts: &BTreeMap<String, Counts>,
+        counts: &BTreeMap<String, CursorCounts>,
         batch: Option<&BatchRecord>,
         started: DateTime<Utc>,
         has_rows: bool,
-    ) -> Result<PositionChange, EngineError> {
+    ) -> Result<CheckpointChange, EngineError> {
         let added = self.added(pipeline, record, started);
         let by_column = |input: &&FileRecord| {
             source(pipeline, &input.name).is_some_and(|source| source.since.is_some())
@@ -288,7 +296,7 @@ impl Start {
         }
 
         let inputs = batch.map(|batch| batch.inputs.clone());
-        // Without a new position, the next run would meet the same gap.
+        // Without a new checkpoint, the next run would meet the same gap.
         let is_settled = self.ahead.is_empty() && self.is_later() && !self.accepts_gaps;
         let has_nothing_new = added.files.is_empty() && added.values.is_empty() && is_settled;
         let is_idle = has_nothing_new && !has_rows;
@@ -303,7 +311,7 @@ impl Start {
                 .map(|(name, counts)| (name.clone(), counts.new))
                 .collect();
             Some(
-                Position {
+                RunCheckpoint {
                     id: new_id(),
                     from: self.id,
                     number: self.number,
@@ -312,7 +320,7 @@ impl Start {
                     added,
                     searched,
                     buckets,
-                    ..Position::default()
+                    ..RunCheckpoint::default()
                 }
                 .to_new()?,
             )
@@ -321,10 +329,10 @@ impl Start {
         let refilled = pipeline
             .sinks
             .iter()
-            .filter(|sink| self.reads_all && sink.route != Route::Invalid)
+            .filter(|sink| self.reads_all && sink.route != RowRoute::Invalid)
             .map(|sink| sink.name.clone())
             .collect();
-        Ok(PositionChange {
+        Ok(CheckpointChange {
             start: self.id,
             found: self.found.clone(),
             refilled,
@@ -337,12 +345,12 @@ impl Start {
     /// Describes rows that a table has from its last batch, but that this run has not read again.
     fn missing(
         &self,
-        ahead: &Ahead,
-        added: &Read,
+        ahead: &AheadTable,
+        added: &ReadInputs,
         searched: &BTreeSet<String>,
-        counts: &BTreeMap<String, Counts>,
+        counts: &BTreeMap<String, CursorCounts>,
     ) -> Option<String> {
-        let Ahead {
+        let AheadTable {
             loses_rows, batch, ..
         } = ahead;
         let mut files = batch
@@ -374,7 +382,7 @@ impl Start {
         Some(format!("rows with `{name}` up to {value}"))
     }
 
-    /// Whether `since=COLUMN` has got its position from a table with another path. A database may move to another server, and machines may
+    /// Whether `since=COLUMN` has got its checkpoint from a table with another path. A database may move to another server, and machines may
     /// know its server by different names.
     fn is_other_table(&self, pipeline: &Pipeline, input: &FileRecord) -> bool {
         let Some(SourceNode {
@@ -395,23 +403,23 @@ impl Start {
                 .eq(place(pipeline, input).split('/').skip(server))
         };
 
-        let has_position = self
+        let has_checkpoint = self
             .read
             .read
             .values
-            .contains_key(&position_name(&input.name, since))
+            .contains_key(&cursor_name(&input.name, since))
             && !self.searched.is_empty();
         location.format.is_table()
-            && has_position
+            && has_checkpoint
             && !self.accepts_gaps
             && !self.searched.iter().any(is_same)
     }
 
     /// What a run has read for the first time.
-    fn added(&self, pipeline: &Pipeline, record: &RunRecord, started: DateTime<Utc>) -> Read {
-        let mut added = Read {
+    fn added(&self, pipeline: &Pipeline, record: &RunRecord, started: DateTime<Utc>) -> ReadInputs {
+        let mut added = ReadInputs {
             values: record.positions.clone(),
-            ..Read::default()
+            ..ReadInputs::default()
         };
         added
             .values
@@ -430,13 +438,13 @@ impl Start {
             {
                 Some(version) => added.files.insert(
                     path.to_owned(),
-                    Seen::Table {
+                    ReadStamp::Table {
                         version,
                         at: milliseconds(Utc::now()),
                     },
                 ),
                 None => {
-                    let seen = Seen::File {
+                    let seen = ReadStamp::File {
                         bytes: input.bytes,
                         digest: input.digest.clone(),
                         at: milliseconds(started),
@@ -456,36 +464,39 @@ fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
         .map(|(_, source)| source)
 }
 
-/// Finds the position from which all tables can go on, and the ID that each of them has. Leaves out the tables that do not count.
-/// If the tables have no common position and `accepts_gaps` is set, it returns that of the table with the most batches.
+/// Finds the checkpoint from which all tables can go on, and the ID that each of them has. Leaves out the tables that do not count.
+/// If the tables have no common checkpoint and `accepts_gaps` is set, it returns that of the table with the most batches.
 pub(super) fn agree(
-    tables: &mut Vec<Table<'_>>,
+    tables: &mut Vec<CheckpointedSink<'_>>,
     can_go_back: bool,
     accepts_gaps: bool,
 ) -> Result<(i64, BTreeMap<String, i64>), EngineError> {
     // A quarantine may have been added later, deleted, or left as it was by a restore. Then it just gets the rows from now on.
     if common(tables, can_go_back).is_none()
-        && tables.iter().any(|(sink, _)| sink.route != Route::Invalid)
+        && tables
+            .iter()
+            .any(|(sink, _)| sink.route != RowRoute::Invalid)
     {
-        tables.retain(|(sink, _)| sink.route != Route::Invalid);
+        tables.retain(|(sink, _)| sink.route != RowRoute::Invalid);
     }
 
     if accepts_gaps && common(tables, can_go_back).is_none() {
         let furthest = tables
             .iter()
             .max_by_key(progress)
-            .map(|(_, position)| position.id);
-        tables.retain(|(_, position)| Some(position.id) == furthest);
+            .map(|(_, checkpoint)| checkpoint.id);
+        tables.retain(|(_, checkpoint)| Some(checkpoint.id) == furthest);
     }
 
     let id = common(tables, can_go_back).ok_or_else(|| differing(tables))?;
-    // Without a position, a quarantine may still have the rows of failed runs.
-    let counts =
-        |(sink, position): &&Table<'_>| sink.route != Route::Invalid || position.id != NO_POSITION;
+    // Without a checkpoint, a quarantine may still have the rows of failed runs.
+    let counts = |(sink, checkpoint): &&CheckpointedSink<'_>| {
+        sink.route != RowRoute::Invalid || checkpoint.id != NO_CHECKPOINT
+    };
     let found = tables
         .iter()
         .filter(counts)
-        .map(|(sink, position)| (sink.name.clone(), position.id))
+        .map(|(sink, checkpoint)| (sink.name.clone(), checkpoint.id))
         .collect();
     Ok((id, found))
 }
@@ -495,46 +506,46 @@ fn new_id() -> i64 {
     (uuid::Uuid::now_v7().as_u64_pair().1 << 2 >> 1) as i64 | 1
 }
 
-/// The ID of the newest position that each table has, or at which its last batch has started.
-fn common(tables: &[Table<'_>], can_go_back: bool) -> Option<i64> {
+/// The ID of the newest checkpoint that each table has, or at which its last batch has started.
+fn common(tables: &[CheckpointedSink<'_>], can_go_back: bool) -> Option<i64> {
     let first = tables
         .first()
-        .map_or(NO_POSITION, |(_, position)| position.id);
-    if tables.iter().all(|(_, position)| position.id == first) {
+        .map_or(NO_CHECKPOINT, |(_, checkpoint)| checkpoint.id);
+    if tables.iter().all(|(_, checkpoint)| checkpoint.id == first) {
         return Some(first);
     }
     let starts = || {
         tables
             .iter()
-            .map(|(_, position)| position)
-            .filter(|position| position.id != NO_POSITION)
-            .map(|position| position.from)
+            .map(|(_, checkpoint)| checkpoint)
+            .filter(|checkpoint| checkpoint.id != NO_CHECKPOINT)
+            .map(|checkpoint| checkpoint.from)
     };
-    let has = |position: &Position, id: i64| {
-        position.id == id || position.id != NO_POSITION && position.from == id
+    let has = |checkpoint: &RunCheckpoint, id: i64| {
+        checkpoint.id == id || checkpoint.id != NO_CHECKPOINT && checkpoint.from == id
     };
-    starts().find(|id| can_go_back && tables.iter().all(|(_, position)| has(position, *id)))
+    starts().find(|id| can_go_back && tables.iter().all(|(_, checkpoint)| has(checkpoint, *id)))
 }
 
-/// The position that the table of a sink has.
+/// The checkpoint that the table of a sink has.
 pub(super) fn stored(
     pipeline: &Pipeline,
     sink: &SinkNode,
     options: &RunOptions,
-) -> Result<Position, EngineError> {
+) -> Result<RunCheckpoint, EngineError> {
     let location = options.connectors.written(&sink.location);
-    let target = Target {
+    let target = StateTarget {
         root: &options.root,
         location: &location,
-        series: &series(&options.project, pipeline),
+        writer_id: &writer_id(&options.project, pipeline),
     };
     let Some(store) = options.connectors.get(&location)?.checkpoints() else {
-        return Ok(Position::default());
+        return Ok(RunCheckpoint::default());
     };
     let Some(bytes) = store.checkpoint(&target, &sink.name)? else {
-        return Ok(Position::default());
+        return Ok(RunCheckpoint::default());
     };
-    Position::decode(&bytes).map_err(|error| {
+    RunCheckpoint::decode(&bytes).map_err(|error| {
         let why = format!("the checkpoint in its table cannot be read: {error}; delete the tables of the scenario for a full refresh");
         EngineError::sink(&sink.name, why)
     })
@@ -542,13 +553,13 @@ pub(super) fn stored(
 
 /// Names the outputs that go on although they lack rows. `found` is the result of [`agree`].
 pub(super) fn gap(pipeline: &Pipeline, found: &BTreeMap<String, i64>) -> Option<String> {
-    let has_position = |sink: &&SinkNode| {
-        sink.route != Route::Invalid && (sink.location.format.is_table() || sink.adds_files())
+    let has_checkpoint = |sink: &&SinkNode| {
+        sink.route != RowRoute::Invalid && (sink.location.format.is_table() || sink.adds_files())
     };
     let lacking: Vec<String> = pipeline
         .sinks
         .iter()
-        .filter(has_position)
+        .filter(has_checkpoint)
         .map(|sink| sink.name.clone())
         .filter(|name| !found.contains_key(name))
         .collect();
@@ -561,25 +572,25 @@ pub(super) fn gap(pipeline: &Pipeline, found: &BTreeMap<String, i64>) -> Option<
 }
 
 /// Orders tables by their number of batches.
-fn progress((_, position): &&Table<'_>) -> (bool, u64) {
+fn progress((_, checkpoint): &&CheckpointedSink<'_>) -> (bool, u64) {
     (
-        position.id != NO_POSITION,
-        position
+        checkpoint.id != NO_CHECKPOINT,
+        checkpoint
             .stream
             .as_ref()
-            .map_or(position.number, |(_, after)| after.batches),
+            .map_or(checkpoint.number, |(_, after)| after.batches),
     )
 }
 
 /// The error for tables that have got different batches.
-fn differing(tables: &[Table<'_>]) -> EngineError {
-    let (Some((behind, position)), Some((ahead, _))) = (
+fn differing(tables: &[CheckpointedSink<'_>]) -> EngineError {
+    let (Some((behind, checkpoint)), Some((ahead, _))) = (
         tables.iter().min_by_key(progress),
         tables.iter().max_by_key(progress),
     ) else {
         return EngineError::bug("cannot find the checkpoint", "there are no tables");
     };
-    let state = if position.id == NO_POSITION {
+    let state = if checkpoint.id == NO_CHECKPOINT {
         "is new"
     } else {
         "has other batches"

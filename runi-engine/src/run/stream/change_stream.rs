@@ -1,19 +1,22 @@
 //! A stream whose source is a table. Its first batch is a snapshot, and each later one has the changes of whole transactions.
 //!
-//! No row waits, so such a stream needs no gate. Where the changes do not tell the rows, such as after `truncate`, a new snapshot replaces them.
+//! No row waits, so such a stream needs no window buffer. Where the changes do not tell the rows, such as after `truncate`, a new snapshot replaces them.
 
 use super::batch::{SourceBatch, StreamBatch};
-use super::state::{SourceState, State};
-use super::{HEARTBEAT, Open};
+use super::state::{SourceState, StreamState};
+use super::{HEARTBEAT, OpenStream};
 use crate::error::EngineError;
 use crate::run::RunOptions;
-use crate::run::identity::{scenario_digest, series};
+use crate::run::identity::{scenario_digest, writer_id};
 use runi_io::source::{
-    Bounds, ChangeFeed, Changes, Cursor, Next, OpenSource, ReadOptions, SourceSpec,
+    ChangeBatch, ChangeFeed, FeedCursor, FeedLimits, FeedUpdate, OpenSource, ReadOptions,
+    SourceSpec,
 };
-use runi_io::{Blame, StorageError};
+use runi_io::{ErrorCategory, StorageError};
 use runi_model::diagnostics::changes::SLOT_LOST;
-use runi_model::ir::{ContractBinding, Location, NodeId, Pipeline, Route, SinkNode, WriteMode};
+use runi_model::ir::{
+    ContractBinding, DataLocation, NodeId, Pipeline, RowRoute, SinkNode, WriteMode,
+};
 use runi_model::record::{StageKind, StageRecord};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -21,28 +24,28 @@ use std::time::Instant;
 
 /// If only other tables change, the stream commits after this many bytes of the log, so that the server can remove them.
 const SEGMENT: u64 = 16 << 20;
-/// Fewer bytes are not worth a commit. Otherwise the commits of a follower on the same server would cause each other.
+/// Fewer bytes are not worth a commit. Otherwise the commits of a change stream on the same server would cause each other.
 const NOISE: u64 = 1 << 20;
 
 /// What the outputs store.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Followed {
-    cursor: Cursor,
+pub(super) struct ChangeStreamCheckpoint {
+    cursor: FeedCursor,
     /// The digest of the scenario that has written the rows. With other steps, an old row would not remove what it has added.
     scenario: String,
 }
 
-pub(super) struct Follower {
+pub(super) struct ChangeStream {
     node: NodeId,
     name: String,
-    location: Location,
+    location: DataLocation,
     binding: Arc<ContractBinding>,
     scenario: String,
     feed: Box<dyn ChangeFeed>,
     /// Where the outputs are after the last batch. `None` if the next batch must be a snapshot.
-    cursor: Option<Cursor>,
+    cursor: Option<FeedCursor>,
     /// Where the outputs were when the stream began.
-    stored: Option<Cursor>,
+    stored: Option<FeedCursor>,
     /// Whether the outputs differed then, so that the slot may be ahead of `stored`.
     is_ahead: bool,
     /// Why this snapshot replaces earlier rows, as a main clause.
@@ -57,11 +60,11 @@ pub(super) struct Follower {
     pub(super) retained: Option<u64>,
 }
 
-impl Follower {
+impl ChangeStream {
     /// `None` if the scenario does not follow a table. `is_ahead` is whether some outputs have a batch after `state`.
     pub(super) fn open(
         pipeline: &Pipeline,
-        state: &State,
+        state: &StreamState,
         is_ahead: bool,
         options: &RunOptions,
     ) -> Result<Option<Self>, EngineError> {
@@ -84,7 +87,7 @@ impl Follower {
             .get(&source.location)?
             .changes()
             .ok_or_else(|| StorageError::no_connector(&source.location))?
-            .open_feed(&spec, &series(&options.project, pipeline))?;
+            .open_feed(&spec, &writer_id(&options.project, pipeline))?;
 
         let scenario = scenario_digest(pipeline);
         let stored = state
@@ -145,7 +148,7 @@ impl Follower {
         &mut self,
         pipeline: &Pipeline,
         options: &RunOptions,
-    ) -> Result<(Changes, bool), EngineError> {
+    ) -> Result<(ChangeBatch, bool), EngineError> {
         let spec = SourceSpec::of(
             &self.name,
             &self.location,
@@ -159,7 +162,7 @@ impl Follower {
                 "replace the rows of the outputs by those that the table has now: `runi run {slug} --accept-gaps`"
             );
             EngineError::Storage(StorageError::External {
-                category: Blame::Data,
+                category: ErrorCategory::Data,
                 code: SLOT_LOST.id,
                 message: format!("cannot follow `{address}`: {why}; {next}"),
             })
@@ -167,15 +170,15 @@ impl Follower {
 
         if let Some(cursor) = &self.cursor {
             let changes = options.stream.batch_records.clamp(1, i32::MAX as usize);
-            let bounds = Bounds {
+            let bounds = FeedLimits {
                 end: self.end,
                 changes,
                 bytes: (options.memory_limit / 4).min(1 << 29),
             };
             self.reload = Some(match self.feed.changes(&spec, cursor, bounds)? {
-                Next::Changes(changes) => return Ok((*changes, false)),
-                Next::Lost(why) if !options.stream.accepts_gaps => return Err(lost(why)),
-                Next::Reload(why) | Next::Lost(why) => why,
+                FeedUpdate::Changes(changes) => return Ok((*changes, false)),
+                FeedUpdate::Lost(why) if !options.stream.accepts_gaps => return Err(lost(why)),
+                FeedUpdate::Reload(why) | FeedUpdate::Lost(why) => why,
             });
         } else if !self.is_ahead
             && !options.stream.accepts_gaps
@@ -223,7 +226,7 @@ impl Follower {
     }
 }
 
-impl Open<'_> {
+impl OpenStream<'_> {
     /// The next batch of a stream that follows a table, if one is due. `is_quiet` is whether the run log has got a batch recently.
     pub(super) fn follow_table(
         &mut self,
@@ -232,7 +235,7 @@ impl Open<'_> {
         follows: bool,
         is_quiet: bool,
     ) -> Result<Option<(Pipeline, Arc<StreamBatch>)>, EngineError> {
-        let Some(table) = &mut self.follower else {
+        let Some(table) = &mut self.change_stream else {
             return Ok(None);
         };
         if follows && !table.is_behind() {
@@ -245,7 +248,7 @@ impl Open<'_> {
 
         let started = Instant::now();
         let (
-            Changes {
+            ChangeBatch {
                 rows,
                 count,
                 cursor,
@@ -271,7 +274,7 @@ impl Open<'_> {
             return Ok(None);
         }
 
-        let followed = Some(Followed {
+        let followed = Some(ChangeStreamCheckpoint {
             cursor: cursor.clone(),
             scenario: table.scenario.clone(),
         });
@@ -281,23 +284,23 @@ impl Open<'_> {
             followed,
             ..SourceState::default()
         };
-        let after = State {
+        let after = StreamState {
             batches: self.committed.batches + u64::from(commits),
             read: self.committed.read + count,
             shape: pipeline
                 .stream
                 .as_ref()
-                .map(runi_model::ir::Stream::shape)
+                .map(runi_model::ir::StreamSpec::shape)
                 .unwrap_or_default(),
             sources: vec![source],
-            ..State::default()
+            ..StreamState::default()
         };
 
         let mut pipeline = pipeline.clone();
         for sink in pipeline
             .sinks
             .iter_mut()
-            .filter(|sink| is_snapshot && sink.route != Route::Invalid)
+            .filter(|sink| is_snapshot && sink.route != RowRoute::Invalid)
         {
             // A new table of a database gets its primary key from `mode=merge`.
             if !is_missing(sink, options) {

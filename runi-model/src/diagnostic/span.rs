@@ -4,15 +4,15 @@ use serde::{Deserialize, Serialize};
 use text_size::TextRange;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Place {
+pub struct DiagnosticSpan {
     /// Workspace-relative path with `/`; empty when the problem belongs to no file.
     pub path: String,
-    pub at: At,
+    pub at: SpanTarget,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum At {
+pub enum SpanTarget {
     /// In bytes.
     Range(#[serde(with = "range")] TextRange),
     /// A named item; its range is looked up when the diagnostic is shown.
@@ -27,12 +27,12 @@ pub enum At {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ItemPath(pub String);
 
-impl Place {
+impl DiagnosticSpan {
     #[must_use]
     pub fn range(path: impl Into<String>, range: TextRange) -> Self {
         Self {
             path: path.into(),
-            at: At::Range(range),
+            at: SpanTarget::Range(range),
         }
     }
 
@@ -40,7 +40,7 @@ impl Place {
     pub fn item(path: impl Into<String>, item: impl Into<String>) -> Self {
         Self {
             path: path.into(),
-            at: At::Item(ItemPath(item.into())),
+            at: SpanTarget::Item(ItemPath(item.into())),
         }
     }
 
@@ -48,15 +48,15 @@ impl Place {
     pub fn file(path: impl Into<String>) -> Self {
         Self {
             path: path.into(),
-            at: At::File,
+            at: SpanTarget::File,
         }
     }
 
     #[must_use]
     pub fn text_range(&self) -> Option<TextRange> {
         match self.at {
-            At::Range(range) => Some(range),
-            At::Item(_) | At::File => None,
+            SpanTarget::Range(range) => Some(range),
+            SpanTarget::Item(_) | SpanTarget::File => None,
         }
     }
 }

@@ -1,20 +1,20 @@
 //! Holds the rows of a source until their windows are complete.
 //!
-//! The gate knows the offset and the time of each row. The rows themselves are in the memory, or else in temporary files. After a kill, they
+//! The window buffer knows the offset and the time of each row. The rows themselves are in the memory, or else in temporary files. After a kill, they
 //! are read again from their source.
 
 use super::clock::{UNTIMED, micros};
-use super::input::{Part, take};
-use super::release::Released;
-use super::spill::{Spill, Spilled};
-use super::state::Ranges;
+use super::input::{InputPartition, take};
+use super::release::ReleasedRows;
+use super::spill::{SpilledBatch, StreamSpill};
+use super::state::OffsetRanges;
 use crate::error::EngineError;
 use crate::run::RunOptions;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::buffer::Buffer;
 use arrow::row::{RowConverter, SortField};
-use runi_io::batches::Footprint;
-use runi_io::rows::{CellFailures, Rows};
+use runi_io::batches::MemoryFootprint;
+use runi_io::rows::{CellFailures, RowBatch};
 use runi_model::ir::WindowKind;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ use std::path::Path;
 const DISK_PER_MEMORY: u64 = 32;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct BufferLimits {
     /// The most rows that a source holds.
     pub(super) rows: usize,
     /// The most records that a source reads in one step.
@@ -35,7 +35,7 @@ pub(super) struct Limits {
     disk_bytes: u64,
 }
 
-impl Limits {
+impl BufferLimits {
     pub(super) fn new(options: &RunOptions, sources: usize) -> Self {
         let memory = options.memory_limit / sources.max(1);
         let rows = memory / 64;
@@ -50,7 +50,7 @@ impl Limits {
 
 /// A row that waits.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Entry {
+pub(super) struct BufferedRow {
     pub(super) offset: u64,
     pub(super) time: i64,
     /// See [`session_keys`].
@@ -59,28 +59,28 @@ pub(super) struct Entry {
     pub(super) row: u32,
 }
 
-struct Chunk {
-    part: Part,
-    entries: Vec<Entry>,
+struct BufferedChunk {
+    part: InputPartition,
+    entries: Vec<BufferedRow>,
     earliest: i64,
     /// No entry is later.
     latest: i64,
-    /// See [`Gate::new_times`].
+    /// See [`WindowBuffer::new_times`].
     is_new: bool,
-    kept: Kept,
+    kept: ChunkStorage,
 }
 
-enum Kept {
+enum ChunkStorage {
     Memory {
-        rows: Rows,
+        rows: RowBatch,
         failures: Vec<CellFailures>,
         buffers: Vec<Buffer>,
     },
-    Disk(Spilled),
+    Disk(SpilledBatch),
 }
 
 /// The rows that a batch gets.
-pub(super) enum Cut {
+pub(super) enum BatchCut {
     /// It gets those before `fed`. Later batches do not need those before `done`.
     Before { fed: i64, done: i64 },
     /// For each key, the last time of its complete sessions.
@@ -89,14 +89,14 @@ pub(super) enum Cut {
     Within(Vec<Range<i64>>),
 }
 
-impl Cut {
+impl BatchCut {
     /// Only the rows without a time.
     pub(super) const NOTHING: Self = Self::Before {
         fed: UNTIMED + 1,
         done: UNTIMED + 1,
     };
 
-    fn feeds(&self, entry: &Entry) -> bool {
+    fn feeds(&self, entry: &BufferedRow) -> bool {
         match self {
             Self::Before { fed, .. } => entry.time < *fed,
             Self::Sessions(last) => entry.time <= last.get(&entry.key).copied().unwrap_or(UNTIMED),
@@ -104,7 +104,7 @@ impl Cut {
         }
     }
 
-    fn ends(&self, entry: &Entry) -> bool {
+    fn ends(&self, entry: &BufferedRow) -> bool {
         match self {
             Self::Before { done, .. } => entry.time < *done,
             Self::Sessions(_) => self.feeds(entry),
@@ -112,7 +112,7 @@ impl Cut {
         }
     }
 
-    fn touches(&self, chunk: &Chunk) -> bool {
+    fn touches(&self, chunk: &BufferedChunk) -> bool {
         match self {
             Self::Before { fed, .. } => chunk.earliest < *fed,
             Self::Within(spans)
@@ -129,22 +129,22 @@ impl Cut {
     }
 }
 
-pub(super) struct Gate {
+pub(super) struct WindowBuffer {
     /// The chunks of each part are in the order of their offsets.
-    chunks: Vec<Chunk>,
+    chunks: Vec<BufferedChunk>,
     len: usize,
-    memory: Footprint,
-    spill: Spill,
-    pub(super) limits: Limits,
+    memory: MemoryFootprint,
+    spill: StreamSpill,
+    pub(super) limits: BufferLimits,
 }
 
-impl Gate {
-    pub(super) fn new(limits: Limits, root: &Path) -> Self {
+impl WindowBuffer {
+    pub(super) fn new(limits: BufferLimits, root: &Path) -> Self {
         Self {
             chunks: Vec::new(),
             len: 0,
-            memory: Footprint::default(),
-            spill: Spill::new(root, limits.disk_bytes),
+            memory: MemoryFootprint::default(),
+            spill: StreamSpill::new(root, limits.disk_bytes),
             limits,
         }
     }
@@ -159,9 +159,9 @@ impl Gate {
 
     pub(super) fn hold(
         &mut self,
-        part: Part,
-        entries: Vec<Entry>,
-        rows: Rows,
+        part: InputPartition,
+        entries: Vec<BufferedRow>,
+        rows: RowBatch,
         failures: Vec<CellFailures>,
     ) -> Result<(), EngineError> {
         let times = || entries.iter().map(|entry| entry.time);
@@ -173,17 +173,17 @@ impl Gate {
         let kept = if self.memory.bytes() < self.limits.cache_bytes || latest == UNTIMED {
             let buffers = rows.buffers();
             self.memory.add(&buffers);
-            Kept::Memory {
+            ChunkStorage::Memory {
                 rows,
                 failures,
                 buffers,
             }
         } else {
-            Kept::Disk(self.spill.write(&rows, &failures)?)
+            ChunkStorage::Disk(self.spill.write(&rows, &failures)?)
         };
 
         self.len += entries.len();
-        self.chunks.push(Chunk {
+        self.chunks.push(BufferedChunk {
             part,
             entries,
             earliest,
@@ -206,7 +206,7 @@ impl Gate {
             .filter(|time| *time != UNTIMED)
     }
 
-    fn timed(&self) -> impl Iterator<Item = &Entry> {
+    fn timed(&self) -> impl Iterator<Item = &BufferedRow> {
         self.chunks
             .iter()
             .flat_map(|chunk| &chunk.entries)
@@ -218,11 +218,11 @@ impl Gate {
     }
 
     /// The rows for all windows that end at `closed` or before. `from` and `to` are those of a join.
-    pub(super) fn cut(&self, closed: i64, kind: &WindowKind, (from, to): (i64, i64)) -> Cut {
+    pub(super) fn cut(&self, closed: i64, kind: &WindowKind, (from, to): (i64, i64)) -> BatchCut {
         match kind {
             WindowKind::Fixed { length, every } => {
                 let first_open = closed.saturating_add(micros(*every) - micros(*length));
-                Cut::Before {
+                BatchCut::Before {
                     fed: closed.saturating_add(to).max(UNTIMED + 1),
                     done: first_open.saturating_add(from).max(UNTIMED + 1),
                 }
@@ -242,18 +242,18 @@ impl Gate {
                 let complete = sessions
                     .filter_map(<[_]>::last)
                     .filter(|(_, last)| last.saturating_add(micros(*gap)) < closed);
-                Cut::Sessions(complete.copied().collect())
+                BatchCut::Sessions(complete.copied().collect())
             }
         }
     }
 
-    pub(super) fn is_due(&self, cut: &Cut) -> bool {
+    pub(super) fn is_due(&self, cut: &BatchCut) -> bool {
         self.chunks.iter().any(|chunk| cut.touches(chunk))
     }
 
     /// Returns the rows of a batch in the order of the source, and forgets those that no later batch needs.
-    pub(super) fn release(&mut self, cut: &Cut) -> Result<Vec<Released>, EngineError> {
-        let mut parts: BTreeMap<String, Vec<Released>> = BTreeMap::new();
+    pub(super) fn release(&mut self, cut: &BatchCut) -> Result<Vec<ReleasedRows>, EngineError> {
+        let mut parts: BTreeMap<String, Vec<ReleasedRows>> = BTreeMap::new();
         for chunk in self.chunks.iter_mut().filter(|chunk| cut.touches(chunk)) {
             let fed = chunk
                 .entries
@@ -265,10 +265,10 @@ impl Gate {
                 .entry(chunk.part.name())
                 .or_default()
                 .push(match &chunk.kept {
-                    Kept::Memory { rows, failures, .. } => {
-                        Released::Rows(take(rows, failures, fed)?)
+                    ChunkStorage::Memory { rows, failures, .. } => {
+                        ReleasedRows::Rows(take(rows, failures, fed)?)
                     }
-                    Kept::Disk(spilled) => Released::Spilled(spilled.clone(), fed),
+                    ChunkStorage::Disk(spilled) => ReleasedRows::Spilled(spilled.clone(), fed),
                 });
 
             self.len -= chunk.entries.len();
@@ -284,7 +284,7 @@ impl Gate {
         }
 
         for chunk in self.chunks.extract_if(.., |chunk| chunk.entries.is_empty()) {
-            if let Kept::Memory { buffers, .. } = &chunk.kept {
+            if let ChunkStorage::Memory { buffers, .. } = &chunk.kept {
                 self.memory.remove(buffers);
             }
         }
@@ -292,8 +292,8 @@ impl Gate {
     }
 
     /// The records that wait, by the names of their parts.
-    pub(super) fn held(&self) -> BTreeMap<String, Ranges> {
-        let mut held: BTreeMap<String, Ranges> = BTreeMap::new();
+    pub(super) fn held(&self) -> BTreeMap<String, OffsetRanges> {
+        let mut held: BTreeMap<String, OffsetRanges> = BTreeMap::new();
         for chunk in &self.chunks {
             let ranges = held.entry(chunk.part.name()).or_default();
             chunk
@@ -324,7 +324,7 @@ pub(super) fn session_keys(batch: &RecordBatch, by: &[String]) -> Result<Vec<u32
     );
     let rows = converter
         .and_then(|converter| converter.convert_columns(&columns))
-        .map_err(EngineError::engine("cannot find sessions"))?;
+        .map_err(EngineError::context("cannot find sessions"))?;
     Ok(rows
         .iter()
         .map(|row| FxBuildHasher.hash_one(row.data()) as u32)

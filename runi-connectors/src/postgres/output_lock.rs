@@ -1,31 +1,31 @@
-//! Claims tables, so that only one process writes to each of them.
+//! Locks tables, so that only one process writes to each of them.
 //!
-//! A claim is an advisory lock. One connection holds all those of a database, and the server counts how often it has taken each. So the runs
+//! A lock is an advisory lock. One connection holds all those of a database, and the server counts how often it has taken each. So the runs
 //! of one process can share a table, and need no other connection while they compute their rows.
 
-use super::session::Session;
-use super::{Databases, Table};
+use super::session::PgSession;
+use super::{PgDatabases, PgTableName};
 use runi_io::StorageError;
 use std::sync::{Arc, Weak};
 
 /// The right to write to a table, until it is dropped.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub(super) struct PgTableLock {
     /// Other sinks use its connection, too. So it must not start a transaction, or wait for the lock of a table.
-    pub(super) session: Session,
+    pub(super) session: PgSession,
     key: String,
     /// Lets other sinks find the connection.
-    _holder: Arc<Session>,
+    _holder: Arc<PgSession>,
 }
 
-impl Claim {
+impl PgTableLock {
     /// # Errors
-    /// [`StorageError::Busy`] if another process has claimed the table.
+    /// [`StorageError::Busy`] if another process has locked the table.
     pub(super) fn take(
-        databases: &Databases,
+        databases: &PgDatabases,
         connection: &str,
         address: &str,
-        table: &Table,
+        table: &PgTableName,
     ) -> Result<Self, StorageError> {
         let holder = holder(databases, connection, address)?;
         let (session, key) = (holder.about(address), format!("runi {table}"));
@@ -48,17 +48,17 @@ impl Claim {
         })
     }
 
-    /// Fails if the connection has ended, because the claim has ended with it.
+    /// Fails if the connection has ended, because the lock has ended with it.
     pub(super) fn check(&self) -> Result<(), StorageError> {
         self.session.execute("select")
     }
 }
 
 fn holder(
-    databases: &Databases,
+    databases: &PgDatabases,
     connection: &str,
     address: &str,
-) -> Result<Arc<Session>, StorageError> {
+) -> Result<Arc<PgSession>, StorageError> {
     let mut holders = runi_model::lock(&databases.holders);
     if let Some(open) = holders
         .get(connection)
@@ -72,7 +72,7 @@ fn holder(
     Ok(new)
 }
 
-impl Drop for Claim {
+impl Drop for PgTableLock {
     fn drop(&mut self) {
         if let Err(error) = self.session.query(
             "select pg_advisory_unlock(hashtextextended($1, 0))",

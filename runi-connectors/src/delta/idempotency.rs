@@ -5,7 +5,7 @@
 
 use deltalake_core::kernel::Transaction;
 use deltalake_core::{DeltaResult, DeltaTable};
-use runi_io::sink::{Batch, LastBatch};
+use runi_io::sink::{BatchIdentity, LastBatch};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use uuid::Uuid;
@@ -14,7 +14,7 @@ use uuid::Uuid;
 pub(super) const PREFIX: &str = "runi:";
 
 /// The name of commits that do not belong to a sink.
-pub(super) const UPKEEP: &str = "runi:upkeep";
+pub(super) const MAINTENANCE: &str = "runi:upkeep";
 
 /// The name for the fingerprint of the key with which the keys of the rows are hashed.
 pub(super) const MASK_KEY: &str = "runi:mask-key";
@@ -24,7 +24,7 @@ pub(super) const UNDONE: i64 = 0;
 
 /// The marks of one commit.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Marks {
+pub(super) struct CommitMarks {
     name: String,
     /// The name under which earlier versions of Runi have marked the commits. It depends on the name of the sink.
     #[serde(default)]
@@ -39,13 +39,13 @@ pub(super) struct Marks {
 
 /// An earlier commit of the same sink.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Earlier {
+pub(super) struct PreviousCommit {
     pub(super) number: i64,
     /// The number of its files.
     pub(super) files: usize,
 }
 
-impl Earlier {
+impl PreviousCommit {
     /// Whether the ID in the name of a data file belongs to this commit.
     pub(super) fn has_file(self, id: Uuid) -> bool {
         commit_number(id) == self.number & !1
@@ -70,9 +70,9 @@ impl LastCommits {
     }
 }
 
-impl Marks {
-    pub(super) fn new(batch: &Batch, sink: &str, id: Uuid, files: usize) -> Self {
-        // Rows without an identity have their own series, because the next run compares its inputs with the last successful batch.
+impl CommitMarks {
+    pub(super) fn new(batch: &BatchIdentity, sink: &str, id: Uuid, files: usize) -> Self {
+        // Rows without an identity have their own writer ID, because the next run compares its inputs with the last successful batch.
         let kind = if batch.identity.is_some() {
             ""
         } else {
@@ -82,7 +82,7 @@ impl Marks {
         let [name, former] = ["", sink].map(|sink| {
             format!(
                 "{PREFIX}{}{kind}",
-                blake3::hash(format!("{}\0{sink}", batch.series).as_bytes()).to_hex()
+                blake3::hash(format!("{}\0{sink}", batch.writer_id).as_bytes()).to_hex()
             )
         });
 
@@ -101,9 +101,9 @@ impl Marks {
     }
 
     /// The marks of a commit that does not belong to a sink.
-    pub(super) fn of_upkeep() -> Self {
+    pub(super) fn of_maintenance() -> Self {
         Self {
-            name: UPKEEP.to_owned(),
+            name: MAINTENANCE.to_owned(),
             former: None,
             commit: commit_number(Uuid::now_v7()),
             files: 0,
@@ -169,7 +169,7 @@ impl Marks {
     pub(super) async fn last_batch(
         &self,
         table: &DeltaTable,
-    ) -> DeltaResult<Option<(LastBatch, Earlier)>> {
+    ) -> DeltaResult<Option<(LastBatch, PreviousCommit)>> {
         let Some((name, number)) = self.last(table).await? else {
             return Ok(None);
         };
@@ -189,7 +189,7 @@ impl Marks {
             .unwrap_or(number & 1);
         Ok(Some((
             last,
-            Earlier {
+            PreviousCommit {
                 number,
                 files: usize::try_from(files).unwrap_or(0),
             },

@@ -1,20 +1,20 @@
-//! The places that an erasure searches, and the columns that it looks at.
+//! The targets that an erasure searches, and the columns that it looks at.
 
-use super::datasets::{Dataset, DatasetColumn, Form};
-use super::flow::{ColumnId, Flows};
-use super::report::{PlaceKind, PlaceReport};
-use super::roles::{Role, Roles, SUBJECT};
+use super::datasets::{ErasureColumn, ErasureDataset, MaskChain};
+use super::flow::{ColumnId, ValueFlows};
+use super::report::{ErasureTargetKind, ErasureTargetReport};
+use super::roles::{SUBJECT, SubjectRole, SubjectRoles};
 use crate::quarantine;
 use runi_model::contract::Contract;
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::{Location, NodeKind, Pipeline, Route, SinkNode};
+use runi_model::ir::{DataLocation, NodeKind, Pipeline, RowRoute, SinkNode};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]
 pub(super) struct SearchedColumn {
     pub(super) name: String,
-    pub(super) role: Role,
-    pub(super) form: Form,
+    pub(super) role: SubjectRole,
+    pub(super) form: MaskChain,
     /// Whether the case of a text and the spaces around it do not count.
     pub(super) is_loose: bool,
     /// Whether its value belongs to the same row of a source as those of the other columns.
@@ -25,31 +25,31 @@ pub(super) struct SearchedColumn {
 
 /// The columns of some rows.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Layout {
+pub(super) struct SearchLayout {
     pub(super) columns: Vec<SearchedColumn>,
     /// The contracts of other people whose data is in the same rows.
     pub(super) others: BTreeSet<String>,
-    /// [`Roles::joined`], if a column comes from a join.
+    /// [`SubjectRoles::joined`], if a column comes from a join.
     pub(super) joined: Option<String>,
     /// The columns whose values the lineage explains. A table can have others from earlier versions of its sink.
     pub(super) explained: BTreeSet<String>,
 }
 
-/// The layouts of a quarantine by scenario and stage. Other places have one, with empty names.
-pub(super) type Layouts = BTreeMap<(String, String), Layout>;
+/// The layouts of a quarantine by scenario and stage. Other targets have one, with empty names.
+pub(super) type SearchLayouts = BTreeMap<(String, String), SearchLayout>;
 
 #[derive(Debug)]
-pub(super) struct Place<'a> {
-    pub(super) location: Location,
+pub(super) struct ErasureTarget<'a> {
+    pub(super) location: DataLocation,
     /// `None` for a source, and for the quarantine in `.runi`.
     pub(super) sink: Option<&'a SinkNode>,
     /// `None` unless it is a source.
     pub(super) contract: Option<&'a Contract>,
-    pub(super) layouts: Layouts,
-    pub(super) report: PlaceReport,
+    pub(super) layouts: SearchLayouts,
+    pub(super) report: ErasureTargetReport,
 }
 
-impl Place<'_> {
+impl ErasureTarget<'_> {
     pub(super) fn columns(&self) -> impl Iterator<Item = &SearchedColumn> {
         self.layouts.values().flat_map(|layout| &layout.columns)
     }
@@ -63,8 +63,8 @@ impl Place<'_> {
     }
 }
 
-/// All places that may have something about the person.
-pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
+/// All targets that may have something about the person.
+pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<ErasureTarget<'a>> {
     let (datasets, own) = (&roles.datasets, roles.with_own_rows());
     let of_person = || {
         datasets
@@ -94,7 +94,7 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
         .identifiers
         .get(SUBJECT)
         .is_some_and(|subject| subject.is_email);
-    let is_computed = |((at, _), column): &(ColumnId, &DatasetColumn)| {
+    let is_computed = |((at, _), column): &(ColumnId, &ErasureColumn)| {
         datasets
             .all
             .get(*at)
@@ -121,11 +121,11 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
             .retain(|name| !computed.contains(&(at, name.clone())));
 
         let kind = if dataset.sink.is_some() {
-            PlaceKind::Output
+            ErasureTargetKind::Output
         } else {
-            PlaceKind::Source
+            ErasureTargetKind::Source
         };
-        let mut report = PlaceReport::new(kind, &dataset.location.path);
+        let mut report = ErasureTargetReport::new(kind, &dataset.location.path);
         let has_owners = layout
             .columns
             .iter()
@@ -138,8 +138,8 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
                 .first()
                 .copied()
                 .filter(|_| dataset.sink.is_none());
-            let layouts = Layouts::from([(Default::default(), layout)]);
-            found.push(Place {
+            let layouts = SearchLayouts::from([(Default::default(), layout)]);
+            found.push(ErasureTarget {
                 location: dataset.location.clone(),
                 sink: dataset.sink,
                 contract,
@@ -162,8 +162,8 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
 
 /// Says what an output has of the person, apart from their own rows. `has_owners` is whether a column tells whose a row is.
 fn describe_derived(
-    report: &mut PlaceReport,
-    (at, dataset): (usize, &Dataset<'_>),
+    report: &mut ErasureTargetReport,
+    (at, dataset): (usize, &ErasureDataset<'_>),
     has_owners: bool,
     telling: &BTreeSet<ColumnId>,
     derived: &BTreeSet<ColumnId>,
@@ -223,11 +223,11 @@ fn describe_derived(
 
 /// Each column is given with the columns of datasets that it stands for.
 fn layout<'n>(
-    roles: &Roles<'_>,
-    columns: impl Iterator<Item = (&'n String, DatasetColumn, BTreeSet<ColumnId>)>,
-    role: &dyn Fn(&BTreeSet<ColumnId>, &DatasetColumn) -> Option<Role>,
-) -> Layout {
-    let mut layout = Layout::default();
+    roles: &SubjectRoles<'_>,
+    columns: impl Iterator<Item = (&'n String, ErasureColumn, BTreeSet<ColumnId>)>,
+    role: &dyn Fn(&BTreeSet<ColumnId>, &ErasureColumn) -> Option<SubjectRole>,
+) -> SearchLayout {
+    let mut layout = SearchLayout::default();
     for (name, column, ids) in columns {
         layout.others.extend(
             roles
@@ -271,8 +271,8 @@ fn layout<'n>(
 }
 
 /// The layouts of the records that the stages of a scenario quarantine.
-fn stages(roles: &Roles<'_>, pipeline: &Pipeline, traced: &[Flows]) -> Layouts {
-    let of = |flows: &Flows| {
+fn stages(roles: &SubjectRoles<'_>, pipeline: &Pipeline, traced: &[ValueFlows]) -> SearchLayouts {
+    let of = |flows: &ValueFlows| {
         let columns = flows
             .iter()
             .map(|(name, flow)| (name, roles.datasets.resolve(flow), flow.origins.clone()));
@@ -320,10 +320,10 @@ fn stages(roles: &Roles<'_>, pipeline: &Pipeline, traced: &[Flows]) -> Layouts {
 }
 
 fn add_quarantines<'a>(
-    places: &mut Vec<Place<'a>>,
+    targets: &mut Vec<ErasureTarget<'a>>,
     project: &str,
     pipeline: &'a Pipeline,
-    layouts: &Layouts,
+    layouts: &SearchLayouts,
 ) {
     if layouts.values().all(|layout| layout.columns.is_empty()) {
         return;
@@ -332,19 +332,19 @@ fn add_quarantines<'a>(
     let declared = pipeline
         .sinks
         .iter()
-        .filter(|sink| sink.route == Route::Invalid)
+        .filter(|sink| sink.route == RowRoute::Invalid)
         .map(|sink| (sink.location.of_all_intervals(), Some(sink)));
     for (location, sink) in declared
         .chain(quarantine::default_locations(project, pipeline).map(|location| (location, None)))
     {
-        match places
-            .iter_mut()
-            .find(|place| place.report.kind == PlaceKind::Quarantine && place.location == location)
-        {
-            Some(place) => place.layouts.extend(layouts.clone()),
+        match targets.iter_mut().find(|target| {
+            target.report.kind == ErasureTargetKind::Quarantine && target.location == location
+        }) {
+            Some(target) => target.layouts.extend(layouts.clone()),
             None => {
-                let report = PlaceReport::new(PlaceKind::Quarantine, &location.path);
-                places.push(Place {
+                let report =
+                    ErasureTargetReport::new(ErasureTargetKind::Quarantine, &location.path);
+                targets.push(ErasureTarget {
                     location,
                     sink,
                     contract: None,

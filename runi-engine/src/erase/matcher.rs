@@ -1,16 +1,16 @@
 //! Decides for each row whether it is the person's.
 
-use super::datasets::Encrypted;
-use super::person::{Known, Person, canonical_text};
-use super::places::{Layout, Place, SearchedColumn};
-use super::report::PlaceKind;
+use super::datasets::EncryptionMask;
+use super::person::{DataSubject, KnownIdentifier, canonical_text};
+use super::report::ErasureTargetKind;
 use super::roles::SUBJECT;
+use super::targets::{ErasureTarget, SearchLayout, SearchedColumn};
 use crate::error::EngineError;
 use crate::mask::{EncryptionKey, decrypt, looks_masked};
 use crate::run::RunOptions;
 use arrow::array::RecordBatch;
 use runi_formats::plain::json_records;
-use runi_io::connector::{ErasureFilter, Sifted};
+use runi_io::connector::{ErasureFilter, RowMatches};
 use runi_io::redaction::HIDDEN;
 use runi_io::secret::existing_key;
 use runi_io::{StorageError, canonical};
@@ -24,25 +24,25 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The columns of a quarantine that tell whose a record is.
 const OF_QUARANTINES: [&str; 4] = ["scenario", "stage", "source", "record"];
 
-/// Finds the rows of a person in one place.
-pub struct Sieve {
-    layouts: BTreeMap<(String, String), Tests>,
+/// Finds the rows of a person in one target.
+pub struct SubjectMatcher {
+    layouts: BTreeMap<(String, String), ColumnMatchers>,
     is_quarantine: bool,
     /// The texts that are searched in records which could not be read, in lower case.
     in_raw_text: Vec<String>,
     /// The name of the subject's field, and its values.
     in_field: (String, Vec<String>),
     interrupt: Arc<AtomicBool>,
-    pub(super) seen: Seen,
+    pub(super) seen: MatchObservations,
 }
 
-/// What a sieve has noticed in the rows.
+/// What a matcher has noticed in the rows.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct MatchObservations {
     /// Further values in the person's rows.
-    pub(super) learned: HashSet<Known>,
+    pub(super) learned: HashSet<KnownIdentifier>,
     /// Known keys that are in rows which may be of somebody else.
-    pub(super) doubted: HashSet<Known>,
+    pub(super) doubted: HashSet<KnownIdentifier>,
     /// The contracts of rows that only mention the person.
     pub(super) mentioned_by: BTreeSet<String>,
     /// The contracts that the person's rows are joined with.
@@ -56,32 +56,32 @@ pub(super) struct Seen {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum RowOwnership {
     Own,
     Shared,
     Other,
 }
 
-struct Tests {
-    layout: Layout,
-    tests: Vec<Test>,
+struct ColumnMatchers {
+    layout: SearchLayout,
+    tests: Vec<ColumnMatcher>,
 }
 
-struct Test {
+struct ColumnMatcher {
     column: SearchedColumn,
     ty: DataType,
     depth: usize,
-    texts: HashMap<String, Vec<Known>>,
-    doubtful: HashSet<Known>,
+    texts: HashMap<String, Vec<KnownIdentifier>>,
+    doubtful: HashSet<KnownIdentifier>,
     key: Option<EncryptionKey>,
 }
 
-impl Sieve {
+impl SubjectMatcher {
     /// # Errors
     /// When the key of a mask is missing.
     pub(super) fn new(
-        place: &Place<'_>,
-        person: &Person<'_>,
+        target: &ErasureTarget<'_>,
+        person: &DataSubject<'_>,
         options: &RunOptions,
     ) -> Result<Self, EngineError> {
         let test = |column: &SearchedColumn| {
@@ -96,7 +96,7 @@ impl Sieve {
                 .map(|encrypted| existing_key(&encrypted.key, &options.secrets, &options.root));
             let key = key.transpose()?.map(|secret| EncryptionKey::new(&secret));
             let (texts, doubtful) = (person.texts_in(column, options)?, person.doubtful.clone());
-            Ok(Test {
+            Ok(ColumnMatcher {
                 column: column.clone(),
                 ty,
                 depth,
@@ -107,7 +107,7 @@ impl Sieve {
         };
 
         let mut layouts = BTreeMap::new();
-        for (name, layout) in &place.layouts {
+        for (name, layout) in &target.layouts {
             let tests = layout
                 .columns
                 .iter()
@@ -115,7 +115,7 @@ impl Sieve {
                 .collect::<Result<_, EngineError>>()?;
             layouts.insert(
                 name.clone(),
-                Tests {
+                ColumnMatchers {
                     layout: layout.clone(),
                     tests,
                 },
@@ -133,7 +133,7 @@ impl Sieve {
             .map(|known| known.text.trim().to_lowercase())
             .collect();
 
-        let is_quarantine = place.report.kind == PlaceKind::Quarantine;
+        let is_quarantine = target.report.kind == ErasureTargetKind::Quarantine;
         let field = person
             .identifiers
             .get(SUBJECT)
@@ -153,17 +153,17 @@ impl Sieve {
             in_raw_text,
             in_field,
             interrupt: Arc::clone(&options.interrupt),
-            seen: Seen::default(),
+            seen: MatchObservations::default(),
         })
     }
 
-    fn judge_record(&mut self, name: &(String, String), record: &str) -> Verdict {
+    fn judge_record(&mut self, name: &(String, String), record: &str) -> RowOwnership {
         let cells = json_records(record)
             .ok()
             .and_then(|records| records.into_iter().next())
             .unwrap_or_default();
-        let judge = |tests: &Tests, seen: &mut Seen| {
-            let cell = |test: &Test| {
+        let judge = |tests: &ColumnMatchers, seen: &mut MatchObservations| {
+            let cell = |test: &ColumnMatcher| {
                 let text = cells
                     .iter()
                     .find(|(name, _)| *name == test.column.name)?
@@ -182,14 +182,16 @@ impl Sieve {
         let verdict = self
             .layouts
             .get(name)
-            .map_or(Verdict::Other, |tests| judge(tests, &mut self.seen));
+            .map_or(RowOwnership::Other, |tests| judge(tests, &mut self.seen));
         // The stage may have another name now.
         let mut alike = self
             .layouts
             .iter()
             .filter(|((scenario, _), _)| *scenario == name.0);
         if !self.layouts.contains_key(name)
-            && alike.any(|(_, tests)| judge(tests, &mut Seen::default()) != Verdict::Other)
+            && alike.any(|(_, tests)| {
+                judge(tests, &mut MatchObservations::default()) != RowOwnership::Other
+            })
         {
             self.seen
                 .outdated
@@ -205,8 +207,10 @@ impl Sieve {
         };
 
         match (verdict, cells.as_slice()) {
-            (Verdict::Other, [(name, _)]) if name == "raw" && has_address() => Verdict::Own,
-            (Verdict::Other, _) if has_address() => Verdict::Shared,
+            (RowOwnership::Other, [(name, _)]) if name == "raw" && has_address() => {
+                RowOwnership::Own
+            }
+            (RowOwnership::Other, _) if has_address() => RowOwnership::Shared,
             _ => verdict,
         }
     }
@@ -219,7 +223,7 @@ impl Sieve {
     }
 }
 
-impl ErasureFilter for Sieve {
+impl ErasureFilter for SubjectMatcher {
     fn columns(&self) -> Vec<&String> {
         self.layouts
             .values()
@@ -247,7 +251,7 @@ impl ErasureFilter for Sieve {
                 .all(|tests| !tests.layout.explained.contains(name))
     }
 
-    fn sift(&mut self, batch: &RecordBatch) -> Result<Sifted, StorageError> {
+    fn match_rows(&mut self, batch: &RecordBatch) -> Result<RowMatches, StorageError> {
         if self.interrupt.load(Relaxed) {
             return Err(StorageError::Interrupted);
         }
@@ -267,9 +271,10 @@ impl ErasureFilter for Sieve {
                             .iter()
                             .map(|test| cell(&test.column.name))
                             .collect::<Result<_, _>>()?;
-                        let is_subject =
-                            |test: &Test| test.is_own() && test.column.role.identifier == SUBJECT;
-                        let is_null = |test: &Test, cell: &Option<String>| {
+                        let is_subject = |test: &ColumnMatcher| {
+                            test.is_own() && test.column.role.identifier == SUBJECT
+                        };
+                        let is_null = |test: &ColumnMatcher, cell: &Option<String>| {
                             cell.is_none() && batch.column_by_name(&test.column.name).is_some()
                         };
                         let lacks_subject = tests
@@ -295,7 +300,7 @@ impl ErasureFilter for Sieve {
             let others = verdicts
                 .iter()
                 .enumerate()
-                .filter(|(_, verdict)| **verdict != Verdict::Own);
+                .filter(|(_, verdict)| **verdict != RowOwnership::Own);
             let mut cells =
                 others.filter_map(|(row, _)| canonical::text(column, row).ok().flatten());
             if self.suspects(field.name())
@@ -310,21 +315,22 @@ impl ErasureFilter for Sieve {
             }
         }
 
-        let rows = |wanted: Verdict| verdicts.iter().map(|verdict| *verdict == wanted).collect();
-        Ok(Sifted {
-            own: rows(Verdict::Own),
-            shared: rows(Verdict::Shared),
+        let rows =
+            |wanted: RowOwnership| verdicts.iter().map(|verdict| *verdict == wanted).collect();
+        Ok(RowMatches {
+            own: rows(RowOwnership::Own),
+            shared: rows(RowOwnership::Shared),
         })
     }
 }
 
-impl Test {
+impl ColumnMatcher {
     fn is_own(&self) -> bool {
         self.column.role.mentioned_by.is_none()
     }
 
     /// The known values that a cell stands for.
-    fn find(&self, text: &str) -> &[Known] {
+    fn find(&self, text: &str) -> &[KnownIdentifier] {
         let loosely = || {
             if self.column.is_loose {
                 self.texts.get(&text.trim().to_lowercase())
@@ -339,15 +345,20 @@ impl Test {
     }
 }
 
-impl Tests {
+impl ColumnMatchers {
     /// `lacks_subject` is whether the row has null in the field of the subject.
-    fn judge(&self, cells: Vec<Option<String>>, lacks_subject: bool, seen: &mut Seen) -> Verdict {
+    fn judge(
+        &self,
+        cells: Vec<Option<String>>,
+        lacks_subject: bool,
+        seen: &mut MatchObservations,
+    ) -> RowOwnership {
         let mut present = Vec::new();
         for (test, cell) in self.tests.iter().zip(cells) {
             let Some(mut text) = cell else { continue };
             if let (
                 Some(key),
-                Some(Encrypted {
+                Some(EncryptionMask {
                     contract, field, ..
                 }),
             ) = (&test.key, &test.column.form.encrypted)
@@ -371,9 +382,9 @@ impl Tests {
         let Some(depth) = found().map(|test| test.depth).min() else {
             let mut mentions = present.iter().filter(|(.., is_found)| *is_found).peekable();
             let verdict = if mentions.peek().is_some() {
-                Verdict::Shared
+                RowOwnership::Shared
             } else {
-                Verdict::Other
+                RowOwnership::Other
             };
             seen.mentioned_by
                 .extend(mentions.filter_map(|(test, ..)| test.column.role.mentioned_by.clone()));
@@ -381,7 +392,7 @@ impl Tests {
         };
 
         // The number of an order does not outweigh its customer: the order can change hands, and the number can be used again.
-        let is_doubted = |(test, text, is_found): &(&Test, String, bool)| {
+        let is_doubted = |(test, text, is_found): &(&ColumnMatcher, String, bool)| {
             test.depth < depth && !is_found
                 || test.depth == depth
                     && test
@@ -394,7 +405,7 @@ impl Tests {
                 .filter(|(test, ..)| test.column.is_reliable)
                 .flat_map(|(test, text, _)| test.find(text));
             seen.doubted.extend(keys.cloned());
-            return Verdict::Shared;
+            return RowOwnership::Shared;
         }
 
         let differs = |identifier: usize| {
@@ -404,7 +415,7 @@ impl Tests {
             || found().any(|test| differs(test.column.role.identifier))
         {
             seen.others.extend(self.layout.others.iter().cloned());
-            return Verdict::Shared;
+            return RowOwnership::Shared;
         }
 
         // A join can put the person beside a row of somebody else.
@@ -415,7 +426,7 @@ impl Tests {
             .filter(|_| own().any(|(.., is_found)| !is_found))
         {
             seen.others.insert(contract.clone());
-            return Verdict::Shared;
+            return RowOwnership::Shared;
         }
 
         seen.has_stranger |= depth == 1
@@ -431,13 +442,13 @@ impl Tests {
                 .pop_if(|last| !looks_masked(text.as_bytes(), last.mask == Mask::Hash))
                 .is_some()
             {}
-            seen.learned.insert(Known {
+            seen.learned.insert(KnownIdentifier {
                 identifier: test.column.role.identifier,
                 keyed,
                 text: text.clone(),
             });
         }
 
-        Verdict::Own
+        RowOwnership::Own
     }
 }
