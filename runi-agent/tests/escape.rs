@@ -124,7 +124,7 @@ mod linux {
         let has_flag = |flag| std::env::args().any(|argument| argument == flag);
         if has_flag("--list") {
             if !has_flag("--ignored") {
-                writeln!(std::io::stdout(), "{TEST_NAME}: test").unwrap();
+                writeln!(std::io::stdout().lock(), "{TEST_NAME}: test").unwrap();
             }
             return;
         }

@@ -1,11 +1,11 @@
 //! The artifact of the workspace, artifacts that people name, and the keys and the policy to verify them with.
 
-use crate::cli::{DiagnosticFormat, Global};
+use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::comparison::{now, today};
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::render::text::{elapsed, plural};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use runi_diff::git::{GitError, GitRepository};
 use runi_lang::workspace::manifest::{ParsedManifest, SignaturePurpose, SigstoreSettings};
@@ -37,7 +37,7 @@ impl From<ContentsError> for CommandError {
 }
 
 /// The artifact of the workspace, built if anything has changed. If the workspace has errors, prints them and fails.
-pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, CommandError> {
+pub(crate) fn current(global: &GlobalArgs, shell: &Shell) -> Result<Artifact, CommandError> {
     let start = Instant::now();
     let root = workspace::root(global)?;
     let tree: Arc<dyn FileTree> = Arc::new(WorkingCopy::new(&root));
@@ -54,7 +54,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
         today: today(),
     };
     if let Some(artifact) = inputs.fresh(&layout) {
-        shell.status(Tone::Note, "Fresh", &name(&artifact));
+        shell.status(StatusTone::Note, "Fresh", &name(&artifact));
         return Ok(artifact);
     }
 
@@ -73,7 +73,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
             };
             workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
             shell.status(
-                Tone::Bad,
+                StatusTone::Bad,
                 "Stopped",
                 &format!("because the workspace has errors in the environment `{environment}`"),
             );
@@ -98,7 +98,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
 
     let files = plural(contents.files as u64, "file");
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Built",
         &format!("{} from {files} in {}", name(&artifact), elapsed(start)),
     );
@@ -157,7 +157,7 @@ fn created(commit: i64) -> Result<i64, CommandError> {
 /// also has the commits of branches that nobody has reviewed.
 pub(crate) fn comes_from_its_commit(
     artifact: &Artifact,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<bool, CommandError> {
     let Ok(repository) = GitRepository::discover(&workspace::root(global)?) else {
         return Ok(false);
@@ -195,7 +195,10 @@ pub(crate) fn comes_from_its_commit(
 }
 
 /// The keys and the policy of the caller: those of a file, or else those of the workspace in the selected directory. Never those of the artifact.
-pub(crate) fn trust(policy: Option<&Path>, global: &Global) -> Result<TrustPolicy, CommandError> {
+pub(crate) fn trust(
+    policy: Option<&Path>,
+    global: &GlobalArgs,
+) -> Result<TrustPolicy, CommandError> {
     let ParsedManifest {
         manifest, has_name, ..
     } = read_settings(policy, global)?;
@@ -220,12 +223,15 @@ pub(crate) fn trust(policy: Option<&Path>, global: &Global) -> Result<TrustPolic
 /// The settings in the file of a policy, or else in `Runi.toml`. The paths in `[sigstore]` are absolute.
 pub(crate) fn settings(
     policy: Option<&Path>,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<WorkspaceManifest, CommandError> {
     Ok(read_settings(policy, global)?.manifest)
 }
 
-fn read_settings(policy: Option<&Path>, global: &Global) -> Result<ParsedManifest, CommandError> {
+fn read_settings(
+    policy: Option<&Path>,
+    global: &GlobalArgs,
+) -> Result<ParsedManifest, CommandError> {
     let path = match policy {
         Some(path) => global.directory().join(path),
         None => match WorkingCopy::find(global.directory()) {
@@ -276,7 +282,7 @@ fn read_manifest(path: &Path) -> Result<ParsedManifest, CommandError> {
 pub(crate) fn open_verified(
     reference: &ArtifactReference,
     policy: Option<&Path>,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Artifact, CommandError> {
     let reference = in_directory(reference, global);
@@ -294,7 +300,7 @@ pub(crate) fn verify_here(
     reference: &ArtifactReference,
     artifact: &Artifact,
     policy: Option<&Path>,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<Verification, CommandError> {
     let mut verification = verify(artifact, &trust(policy, global)?);
 
@@ -328,7 +334,7 @@ pub(crate) fn verify_here(
 /// The artifact with this name, or else that of the workspace.
 pub(crate) fn given_or_current(
     reference: Option<&ArtifactReference>,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Artifact, CommandError> {
     match reference {
@@ -338,7 +344,10 @@ pub(crate) fn given_or_current(
 }
 
 /// A relative reference starts at the selected directory.
-pub(crate) fn in_directory(reference: &ArtifactReference, global: &Global) -> ArtifactReference {
+pub(crate) fn in_directory(
+    reference: &ArtifactReference,
+    global: &GlobalArgs,
+) -> ArtifactReference {
     reference.clone().relative_to(global.directory())
 }
 

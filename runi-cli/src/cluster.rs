@@ -1,8 +1,8 @@
 //! The cluster that commands talk to.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::CommandError;
-use crate::login::{Login, VARIABLE};
+use crate::login::{SavedCredentials, VARIABLE};
 use crate::shell::Shell;
 use crate::workspace;
 use runi_api::v1::run::State;
@@ -16,22 +16,22 @@ use tokio::runtime::Runtime;
 use tonic::{Code, Request, Response, Status};
 
 /// A connection to the cluster.
-pub(crate) struct Cluster {
+pub(crate) struct ClusterSession {
     runtime: Runtime,
     /// By address. The first one has answered last.
     clients: RefCell<VecDeque<(String, Client)>>,
-    login: RefCell<Login>,
+    login: RefCell<SavedCredentials>,
 }
 
 /// How long a server may take for its first answer. A node can accept connections although its programs do not run. A server
 /// waits 3 s before it says that the cluster has no leader.
-const ANSWER: Duration = Duration::from_secs(4);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a call is repeated while the cluster elects a leader.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Cluster {
+impl ClusterSession {
     pub(crate) fn connect() -> Result<Self, CommandError> {
-        let login = Login::read()?.ok_or_else(|| {
+        let login = SavedCredentials::read()?.ok_or_else(|| {
             if let Some(path) = std::env::var_os(VARIABLE) {
                 return CommandError::usage(format!(
                     "`{VARIABLE}` names `{}`, which does not exist",
@@ -61,7 +61,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    pub(crate) fn login(&self) -> Login {
+    pub(crate) fn login(&self) -> SavedCredentials {
         self.login.borrow().clone()
     }
 
@@ -78,7 +78,7 @@ impl Cluster {
 
     /// Remembers the other servers, for the time when this one does not answer.
     fn learn_addresses(&self) -> Result<(), CommandError> {
-        let status = self.call_within(ANSWER, async |client| {
+        let status = self.call_within(RESPONSE_TIMEOUT, async |client| {
             client.get_status(GetStatusRequest {}).await
         })?;
         let addresses: Vec<String> = status
@@ -272,7 +272,7 @@ impl Cluster {
     }
 
     /// The run with this id, or else the last run of the scenario with this name. In a workspace, only its own scenarios count.
-    pub(crate) fn find_run(&self, name: &str, global: &Global) -> Result<Run, CommandError> {
+    pub(crate) fn find_run(&self, name: &str, global: &GlobalArgs) -> Result<Run, CommandError> {
         if name.len() == 36 {
             return self.call(async |client| {
                 client
@@ -313,7 +313,10 @@ impl Cluster {
 }
 
 /// A client for each server.
-fn clients(runtime: &Runtime, login: &Login) -> Result<VecDeque<(String, Client)>, CommandError> {
+fn clients(
+    runtime: &Runtime,
+    login: &SavedCredentials,
+) -> Result<VecDeque<(String, Client)>, CommandError> {
     let Location {
         addresses,
         authority,

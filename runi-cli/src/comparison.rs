@@ -1,6 +1,6 @@
 //! Compares two versions for `runi diff`, `ci`, `changelog` and `contract bump`, and queries current data if requested.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::CommandError;
 use crate::workspace;
 use runi_diff::git::GitRepository;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
-pub(crate) struct Options {
+pub(crate) struct ComparisonOptions {
     /// Overrides the history in `@compatibility` of each contract.
     pub history: Option<CompatibilityHistory>,
     /// The environment whose data is queried. Empty for the selected one.
@@ -26,7 +26,7 @@ pub(crate) struct Options {
     pub today: Option<Date>,
 }
 
-pub(crate) struct Comparison {
+pub(crate) struct WorkspaceComparison {
     pub diff: WorkspaceDiff,
     pub workspace: String,
     /// The workspace's directory in the repository, with a trailing `/`.
@@ -37,9 +37,9 @@ pub(crate) struct Comparison {
 
 pub(crate) fn compare(
     request: &DiffRequest,
-    options: &Options,
-    global: &Global,
-) -> Result<Comparison, CommandError> {
+    options: &ComparisonOptions,
+    global: &GlobalArgs,
+) -> Result<WorkspaceComparison, CommandError> {
     let root = root(request, global)?;
     let mut pair = request.open(&root)?;
     if let Some(environment) = &global.env {
@@ -82,7 +82,7 @@ pub(crate) fn compare(
     }
 
     let prefix = pair.repository.as_ref().map_or_else(String::new, prefix_in);
-    Ok(Comparison {
+    Ok(WorkspaceComparison {
         diff,
         workspace: pair.head.manifest.name.clone(),
         prefix,
@@ -94,7 +94,7 @@ pub(crate) fn compare(
 /// environment, the default one counts.
 pub(crate) fn changed_scenarios(
     request: &DiffRequest,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<Vec<String>, CommandError> {
     let pair = request.open(&root(request, global)?)?;
     let environment = global
@@ -143,7 +143,7 @@ fn prefix_in(repository: &GitRepository) -> String {
 }
 
 /// The directory to compare in. A bare repository has no `Runi.toml` on disk, and two paths can be compared without a workspace.
-fn root(request: &DiffRequest, global: &Global) -> Result<PathBuf, CommandError> {
+fn root(request: &DiffRequest, global: &GlobalArgs) -> Result<PathBuf, CommandError> {
     let start = global.directory();
     if let Some(root) = WorkingCopy::find(start) {
         return Ok(root);

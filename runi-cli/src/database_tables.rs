@@ -14,7 +14,7 @@ use std::io::Read;
 use std::path::Path;
 
 /// The contracts of some tables, and the name of the contract of each table in the database.
-pub(crate) type Contracts = (ImportedContracts, BTreeMap<TableName, String>);
+pub(crate) type TableContracts = (ImportedContracts, BTreeMap<TableName, String>);
 
 /// A placeholder for the name of a table, where only the database matters.
 const ANY: &str = "any";
@@ -42,7 +42,7 @@ pub(crate) fn of_server(
     url: &str,
     names: &[String],
     options: &ImportOptions,
-) -> Option<Result<Contracts, CommandError>> {
+) -> Option<Result<TableContracts, CommandError>> {
     let any = DataLocation::in_database(url, connection, ANY)
         .filter(|any| matches!(any.format, StorageFormat::Database { .. }))?;
     let system = DatabaseSystem::parse(any.format.name())?;
@@ -66,7 +66,7 @@ pub(crate) fn of_file(
     path: &Path,
     shown: &str,
     options: &ImportOptions,
-) -> Result<Contracts, CommandError> {
+) -> Result<TableContracts, CommandError> {
     let path = std::path::absolute(path)
         .map_err(CommandError::io("use", path))?
         .to_string_lossy()
@@ -94,7 +94,7 @@ fn contracts(
     shown: &str,
     names: &[String],
     options: &ImportOptions,
-) -> Result<Contracts, CommandError> {
+) -> Result<TableContracts, CommandError> {
     let definitions = databases.definitions(any)?;
     let known: Vec<String> = definitions.keys().map(ToString::to_string).collect();
     if known.is_empty() {
@@ -157,7 +157,7 @@ pub(crate) fn of_postgres(
     connection: &str,
     tables: &[TableName],
     options: ImportOptions,
-) -> Result<Contracts, CommandError> {
+) -> Result<TableContracts, CommandError> {
     let definitions = database.definitions(connection, tables)?;
     // All tables count, so that a contract has the same name whichever of them are chosen.
     let options = ImportOptions {

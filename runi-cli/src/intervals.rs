@@ -2,7 +2,7 @@
 
 use crate::error::CommandError;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_engine::runner::{BackfillError, BackfillNotice, IntervalRange};
 use runi_lang::select::select;
@@ -58,7 +58,7 @@ pub(crate) fn print_notice(pipeline: &Pipeline, notice: BackfillNotice, shell: &
             let intervals = plural(count as u64, unit.as_str());
             let text =
                 format!("{intervals} of `{slug}`, which ran before; use `--rerun` to repeat them");
-            shell.status(Tone::Note, "Skipped", &text);
+            shell.status(StatusTone::Note, "Skipped", &text);
         }
         BackfillNotice::InvalidatesLater { interval } => shell.warn(&format!(
             "{interval} of `{slug}` runs after later {}s, which were computed without it; \

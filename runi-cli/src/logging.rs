@@ -18,7 +18,7 @@ pub(crate) fn init(verbose: u8, quiet: bool, colors: bool) {
             return drop(subscriber::set_global_default(
                 Registry::default()
                     .with(EnvFilter::new("runi::waiting=warn"))
-                    .with(Waiting { colors }),
+                    .with(WaitStatusLayer { colors }),
             ));
         }
         1 => "runi=info",
@@ -31,36 +31,36 @@ pub(crate) fn init(verbose: u8, quiet: bool, colors: bool) {
         Registry::default()
             .with(EnvFilter::new(level))
             .with(events)
-            .with(SpanLines { colors }),
+            .with(SpanStatusLayer { colors }),
     );
 }
 
 /// Prints a status line for each event.
-struct Waiting {
+struct WaitStatusLayer {
     colors: bool,
 }
 
-impl<S: Subscriber> Layer<S> for Waiting {
+impl<S: Subscriber> Layer<S> for WaitStatusLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut fields = Fields::default();
+        let mut fields = FieldText::default();
         event.record(&mut fields);
         shell::write_stderr(
             self.colors,
-            &shell::status_line(shell::Tone::Warn, "Waiting", &fields.0),
+            &shell::status_line(shell::StatusTone::Warn, "Waiting", &fields.0),
         );
     }
 }
 
 /// Prints a status line for each span that ends.
-struct SpanLines {
+struct SpanStatusLayer {
     colors: bool,
 }
 
 /// A span's fields as text: `orders rows_in=5 passed=4`.
 #[derive(Default)]
-struct Fields(String);
+struct FieldText(String);
 
-impl Visit for Fields {
+impl Visit for FieldText {
     fn record_str(&mut self, field: &Field, value: &str) {
         self.record_debug(field, &format_args!("{value}"));
     }
@@ -74,9 +74,9 @@ impl Visit for Fields {
     }
 }
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for SpanLines {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for SpanStatusLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
-        let mut fields = Fields::default();
+        let mut fields = FieldText::default();
         attributes.record(&mut fields);
         if let Some(span) = context.span(id) {
             span.extensions_mut().insert(fields);
@@ -85,7 +85,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for SpanLines {
 
     fn on_record(&self, id: &Id, values: &Record<'_>, context: Context<'_, S>) {
         if let Some(span) = context.span(id)
-            && let Some(fields) = span.extensions_mut().get_mut::<Fields>()
+            && let Some(fields) = span.extensions_mut().get_mut::<FieldText>()
         {
             values.record(fields);
         }
@@ -93,11 +93,11 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for SpanLines {
 
     fn on_close(&self, id: Id, context: Context<'_, S>) {
         if let Some(span) = context.span(&id)
-            && let Some(Fields(text)) = span.extensions().get::<Fields>()
+            && let Some(FieldText(text)) = span.extensions().get::<FieldText>()
         {
             shell::write_stderr(
                 self.colors,
-                &shell::status_line(shell::Tone::Note, span.name(), text),
+                &shell::status_line(shell::StatusTone::Note, span.name(), text),
             );
         }
     }

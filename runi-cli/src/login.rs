@@ -3,7 +3,7 @@
 use crate::cluster::refused;
 use crate::error::CommandError;
 use crate::files;
-use crate::provider::{Confirmation, ask_again, of_job};
+use crate::provider::{ProviderTokens, ask_again, of_job};
 use crate::shell::Shell;
 use runi_api::v1::{ListProvidersRequest, LogInRequest, NewAccount, Provider};
 use runi_api::{Location, LoginsClient, secure_channel};
@@ -19,7 +19,7 @@ pub(crate) const VARIABLE: &str = "RUNI_CLUSTER";
 
 /// What `runi up` writes for the user, so that other commands find the cluster.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Login {
+pub(crate) struct SavedCredentials {
     /// Of the servers. Any of them answers.
     addresses: Vec<String>,
     authority: String,
@@ -28,16 +28,16 @@ pub(crate) struct Login {
     signing_key: String,
     /// Who confirms the owner of the account again when the token has expired. `None` if an administrator has created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    renewal: Option<Renewal>,
+    renewal: Option<TokenRenewal>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Renewal {
+struct TokenRenewal {
     issuer: String,
     refresh_token: Option<String>,
 }
 
-impl Login {
+impl SavedCredentials {
     #[cfg(feature = "cluster")]
     pub(crate) fn new(
         credentials: runi_api::Credentials,
@@ -61,14 +61,14 @@ impl Login {
     pub(crate) fn with(
         location: Location,
         provider: Option<&Provider>,
-        confirmation: Confirmation,
+        confirmation: ProviderTokens,
     ) -> Result<(Self, NewAccount), CommandError> {
         let key = SigningKey::generate();
         let Location {
             addresses,
             authority,
         } = location;
-        let renewal = provider.map(|provider| Renewal {
+        let renewal = provider.map(|provider| TokenRenewal {
             issuer: provider.issuer.clone(),
             refresh_token: None,
         });
@@ -84,8 +84,8 @@ impl Login {
     }
 
     /// Gets a new token for what a provider has confirmed.
-    fn accept(&mut self, confirmation: Confirmation) -> Result<NewAccount, CommandError> {
-        let Confirmation {
+    fn accept(&mut self, confirmation: ProviderTokens) -> Result<NewAccount, CommandError> {
+        let ProviderTokens {
             id_token,
             refresh_token,
         } = confirmation;
@@ -120,7 +120,7 @@ impl Login {
             return Ok(true);
         }
 
-        let Some(Renewal {
+        let Some(TokenRenewal {
             issuer,
             refresh_token,
         }) = self.renewal.clone()

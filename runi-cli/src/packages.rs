@@ -1,9 +1,9 @@
 //! Setup and reporting that `runi add` and `runi update` share.
 
 use crate::artifact;
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use runi_lang::workspace::manifest::{PackageSource, SignaturePurpose};
 use runi_model::diagnostics::artifacts::{NOT_VERIFIED, PACKAGE_CHANGED};
 use runi_package::{FetchedPackage, PackageError};
@@ -12,7 +12,7 @@ use runi_sbom::TrustPolicy;
 /// The policy to verify `source` against. `None` for Git sources, or if no keys are trusted.
 pub(crate) fn trust(
     source: &PackageSource,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<Option<TrustPolicy>, CommandError> {
     if matches!(source, PackageSource::Git { .. }) {
         return Ok(None);
@@ -29,7 +29,7 @@ pub(crate) fn trust(
 pub(crate) fn print_warnings(fetched: &FetchedPackage, source: &PackageSource, shell: &Shell) {
     for skipped in &fetched.skipped {
         shell.status(
-            Tone::Warn,
+            StatusTone::Warn,
             "Skipped",
             &format!("`{}`: {}", skipped.span.path, skipped.message),
         );

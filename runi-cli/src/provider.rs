@@ -33,7 +33,7 @@ const MAX_ANSWER: u64 = 1 << 20;
 const MAX_LINE: u64 = 16 << 10;
 
 /// What a provider has confirmed.
-pub(crate) struct Confirmation {
+pub(crate) struct ProviderTokens {
     pub id_token: String,
     /// With this, the provider confirms it again without asking anybody.
     pub refresh_token: Option<String>,
@@ -46,10 +46,10 @@ struct IdToken {
 
 impl ExtraTokenFields for IdToken {}
 
-type Answer = StandardTokenResponse<IdToken, BasicTokenType>;
-type Program = Client<
+type OidcTokenResponse = StandardTokenResponse<IdToken, BasicTokenType>;
+type OidcClient = Client<
     BasicErrorResponse,
-    Answer,
+    OidcTokenResponse,
     BasicTokenIntrospectionResponse,
     StandardRevocableToken,
     BasicRevocationErrorResponse,
@@ -106,7 +106,7 @@ fn reason<E: std::error::Error, T: ErrorResponse + std::fmt::Display>(
     }
 }
 
-fn program(provider: &Provider, endpoints: &OidcEndpoints) -> Result<Program, CommandError> {
+fn program(provider: &Provider, endpoints: &OidcEndpoints) -> Result<OidcClient, CommandError> {
     let tokens = endpoints
         .token_endpoint
         .clone()
@@ -121,13 +121,16 @@ fn program(provider: &Provider, endpoints: &OidcEndpoints) -> Result<Program, Co
     })
 }
 
-fn confirmed(provider: &Provider, answer: &Answer) -> Result<Confirmation, CommandError> {
+fn confirmed(
+    provider: &Provider,
+    answer: &OidcTokenResponse,
+) -> Result<ProviderTokens, CommandError> {
     let id_token = answer
         .extra_fields()
         .id_token
         .clone()
         .ok_or_else(|| failed(provider, "its response has no ID token"))?;
-    Ok(Confirmation {
+    Ok(ProviderTokens {
         id_token,
         refresh_token: answer.refresh_token().map(|token| token.secret().clone()),
     })
@@ -139,7 +142,7 @@ pub(crate) fn ask_user(
     location: &Location,
     is_here: bool,
     shell: &Shell,
-) -> Result<Confirmation, CommandError> {
+) -> Result<ProviderTokens, CommandError> {
     let endpoints = OidcEndpoints::of(&provider.issuer).map_err(|error| failed(provider, error))?;
     let program = program(provider, &endpoints)?;
     let scopes = SCOPES
@@ -278,7 +281,7 @@ fn wait_for_browser(
 pub(crate) fn ask_again(
     provider: &Provider,
     refresh_token: &str,
-) -> Result<Confirmation, CommandError> {
+) -> Result<ProviderTokens, CommandError> {
     let endpoints = OidcEndpoints::of(&provider.issuer).map_err(|error| failed(provider, error))?;
     let token = RefreshToken::new(refresh_token.to_owned());
     let answer = program(provider, &endpoints)?
@@ -292,7 +295,7 @@ pub(crate) fn ask_again(
     let refresh_token = confirmation
         .refresh_token
         .or_else(|| Some(refresh_token.to_owned()));
-    Ok(Confirmation {
+    Ok(ProviderTokens {
         refresh_token,
         ..confirmation
     })
@@ -309,7 +312,7 @@ pub(crate) fn is_job() -> bool {
 pub(crate) fn of_job(
     provider: &Provider,
     location: &Location,
-) -> Result<Option<Confirmation>, CommandError> {
+) -> Result<Option<ProviderTokens>, CommandError> {
     #[derive(Deserialize)]
     struct Issued {
         value: String,
@@ -343,7 +346,7 @@ pub(crate) fn of_job(
     };
 
     let id_token = ask().map_err(|error| failed(provider, error))?;
-    Ok(Some(Confirmation {
+    Ok(Some(ProviderTokens {
         id_token,
         refresh_token: None,
     }))

@@ -1,6 +1,6 @@
 //! All output of the command line. Results go to stdout, everything else goes to stderr.
 
-use crate::cli::{ColorChoice, Global};
+use crate::cli::{ColorChoice, GlobalArgs};
 use crate::error::CommandError;
 use crate::logging;
 use anstream::AutoStream;
@@ -23,7 +23,7 @@ pub(crate) struct Shell {
 
 /// The color of a status word.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Tone {
+pub(crate) enum StatusTone {
     Good,
     Warn,
     Bad,
@@ -31,7 +31,7 @@ pub(crate) enum Tone {
 }
 
 impl Shell {
-    pub(crate) fn new(global: &Global) -> Self {
+    pub(crate) fn new(global: &GlobalArgs) -> Self {
         let shell = Self {
             color: global.color,
             verbose: global.verbose > 0,
@@ -163,7 +163,7 @@ impl Shell {
     }
 
     /// Says what a command does or has done, unless `--quiet` is set. `word` is a verb, and `text` continues it.
-    pub(crate) fn status(&self, tone: Tone, word: &str, text: &str) {
+    pub(crate) fn status(&self, tone: StatusTone, word: &str, text: &str) {
         self.message(&status_line(tone, word, text));
     }
 
@@ -254,12 +254,12 @@ fn starts_with_color(text: &str) -> bool {
     rest.starts_with('m') && codes.split(';').all(is_color)
 }
 
-pub(crate) fn status_line(tone: Tone, word: &str, text: &str) -> String {
+pub(crate) fn status_line(tone: StatusTone, word: &str, text: &str) -> String {
     let color = match tone {
-        Tone::Good => "\x1b[1;32m",
-        Tone::Warn => "\x1b[1;33m",
-        Tone::Bad => "\x1b[1;31m",
-        Tone::Note => "\x1b[1;36m",
+        StatusTone::Good => "\x1b[1;32m",
+        StatusTone::Warn => "\x1b[1;33m",
+        StatusTone::Bad => "\x1b[1;31m",
+        StatusTone::Note => "\x1b[1;36m",
     };
     format!("{color}{word:>12}\x1b[0m {text}")
 }

@@ -79,7 +79,7 @@ pub(crate) async fn report_drops(telemetry: &Telemetry, shell: &Shell) {
 }
 
 /// The telemetry of one command. It ends when this is dropped.
-pub(crate) struct Exports<'a> {
+pub(crate) struct TelemetryExporter<'a> {
     telemetry: Telemetry,
     shell: &'a Shell,
     /// Those for all intervals.
@@ -104,7 +104,7 @@ struct OpenRun<'a> {
     attempt: Option<(SystemTime, Option<u64>)>,
 }
 
-impl<'a> Exports<'a> {
+impl<'a> TelemetryExporter<'a> {
     pub(crate) fn new(
         workspace: &Workspace,
         root: &Path,
@@ -329,7 +329,7 @@ impl<'a> Exports<'a> {
     }
 }
 
-impl Drop for Exports<'_> {
+impl Drop for TelemetryExporter<'_> {
     fn drop(&mut self) {
         self.end();
         if let Some(Err(error)) = self

@@ -1,11 +1,11 @@
 //! Opens and checks the workspace, selects scenarios, and prints diagnostics. Most commands begin with this.
 
-use crate::cli::{DiagnosticFormat, Global};
+use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use runi_connectors::{ConnectorSettings, DatabaseLogin, all_connectors};
 use runi_engine::run::RunOptions;
 use runi_io::connector::{Connectors, OwnLocation};
@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// The directory of the workspace's `Runi.toml`. An artifact runs in the selected directory, which need not have one, and later commands find its
 /// runs there.
-pub(crate) fn root(global: &Global) -> Result<PathBuf, CommandError> {
+pub(crate) fn root(global: &GlobalArgs) -> Result<PathBuf, CommandError> {
     let start = existing_directory(global)?;
     if global.files.is_some() {
         return std::path::absolute(start).map_err(CommandError::io("use", start));
@@ -37,7 +37,7 @@ pub(crate) fn root(global: &Global) -> Result<PathBuf, CommandError> {
     found.ok_or_else(|| OpenError::NotAWorkspace(start.to_owned()).into())
 }
 
-fn existing_directory(global: &Global) -> Result<&Path, CommandError> {
+fn existing_directory(global: &GlobalArgs) -> Result<&Path, CommandError> {
     let start = global.directory();
     if start.is_dir() {
         Ok(start)
@@ -55,7 +55,7 @@ pub(crate) fn engine() -> Arc<dyn SqlEngine> {
 }
 
 /// Opens the workspace in the selected environment.
-pub(crate) fn open(global: &Global) -> Result<Workspace, CommandError> {
+pub(crate) fn open(global: &GlobalArgs) -> Result<Workspace, CommandError> {
     Ok(match &global.files {
         Some(files) => Workspace::with_tree(Arc::clone(files), global.env.as_deref())?,
         None => Workspace::open(existing_directory(global)?, global.env.as_deref())?,
@@ -63,7 +63,7 @@ pub(crate) fn open(global: &Global) -> Result<Workspace, CommandError> {
 }
 
 /// Opens the workspace in the selected environment, and checks it.
-pub(crate) fn check(global: &Global) -> Result<(Workspace, CheckReport), CommandError> {
+pub(crate) fn check(global: &GlobalArgs) -> Result<(Workspace, CheckReport), CommandError> {
     let mut workspace = open(global)?;
     if !global.variables.is_empty() {
         workspace = workspace.with_variables(global.variables.clone())?;
@@ -76,7 +76,7 @@ pub(crate) fn check(global: &Global) -> Result<(Workspace, CheckReport), Command
 /// The pipelines of the selected scenarios, in execution order. If one of them has errors, prints them and fails.
 /// Their data may be missing.
 pub(crate) fn select_pipelines(
-    global: &Global,
+    global: &GlobalArgs,
     selectors: &[String],
     json: bool,
     shell: &Shell,
@@ -92,7 +92,7 @@ pub(crate) fn select_pipelines(
 /// The selected scenarios. If there are errors, prints them. With `json`, they are an object on stdout, so that a program always gets one
 /// document. `keep_going` is as in [`Workspace::runnable`].
 pub(crate) fn select(
-    global: &Global,
+    global: &GlobalArgs,
     selectors: &[String],
     keep_going: bool,
     json: bool,
@@ -109,7 +109,7 @@ pub(crate) fn select(
             print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         }
         shell.status(
-            Tone::Bad,
+            StatusTone::Bad,
             "Stopped",
             "before any scenario was run; `runi check` shows all problems",
         );
@@ -154,7 +154,7 @@ pub(crate) fn select(
 
 /// Where these secrets come from in the workspace's environment.
 pub(crate) fn secrets<'a>(
-    global: &Global,
+    global: &GlobalArgs,
     workspace: &Workspace,
     references: impl IntoIterator<Item = &'a String>,
 ) -> SecretOrigins {
@@ -167,7 +167,7 @@ pub(crate) fn secrets<'a>(
     references.into_iter().filter_map(origin).collect()
 }
 
-fn secret(global: &Global, environment: &Environment, reference: &str) -> Option<SecretOrigin> {
+fn secret(global: &GlobalArgs, environment: &Environment, reference: &str) -> Option<SecretOrigin> {
     if let Some(given) = global
         .slice
         .as_ref()
@@ -183,12 +183,12 @@ fn secret(global: &Global, environment: &Environment, reference: &str) -> Option
 }
 
 /// The default options of a run in `root`, with the workspace's connectors.
-pub(crate) fn run_options(global: &Global, workspace: &Workspace, root: &Path) -> RunOptions {
+pub(crate) fn run_options(global: &GlobalArgs, workspace: &Workspace, root: &Path) -> RunOptions {
     RunOptions::new(root, connectors(global, workspace, root))
 }
 
 /// The connectors for the places that the workspace's environment names.
-pub(crate) fn connectors(global: &Global, workspace: &Workspace, root: &Path) -> Connectors {
+pub(crate) fn connectors(global: &GlobalArgs, workspace: &Workspace, root: &Path) -> Connectors {
     let connectors = all_connectors(&connector_settings(global, workspace, root));
     match own_place(workspace) {
         Some(place) => connectors.with_outputs(place),
@@ -207,7 +207,7 @@ pub(crate) fn own_place(workspace: &Workspace) -> Option<OwnLocation> {
 
 /// The connections, plugins and secrets of the workspace's environment.
 pub(crate) fn connector_settings(
-    global: &Global,
+    global: &GlobalArgs,
     workspace: &Workspace,
     root: &Path,
 ) -> ConnectorSettings {
@@ -241,7 +241,7 @@ pub(crate) fn connector_settings(
 
 /// How a data file, or the directory of a table, is read. `key` is the reference of the secret that encrypts the file.
 pub(crate) fn data_location(
-    global: &Global,
+    global: &GlobalArgs,
     data: &str,
     key: Option<&String>,
 ) -> Result<DataLocation, CommandError> {

@@ -163,7 +163,7 @@ fn add_unreported_changes(
     for changes in groups {
         let new: Vec<ScenarioChange> = changes
             .into_iter()
-            .filter(|change| !is_reported(&drafts, change))
+            .filter(|change| !is_reported(drafts, change))
             .collect();
         add_scenario_changes(drafts, &new);
         added.extend(new);

@@ -164,8 +164,7 @@ impl CronTimes {
         };
 
         // The library does not say which field is wrong.
-        let explain =
-            |_: CronError| wrong_field().unwrap_or_else(|| CronPatternError::UnknownAlias);
+        let explain = |_: CronError| wrong_field().unwrap_or(CronPatternError::UnknownAlias);
         Ok(Self {
             cron: parse(pattern).map_err(explain)?,
             zone,

@@ -208,6 +208,7 @@ pub(crate) fn convert(
     errors
 }
 
+#[expect(clippy::too_many_lines, reason = "one match arm per kind of error")]
 fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_>) -> SqlError {
     let range = error
         .diagnostic()

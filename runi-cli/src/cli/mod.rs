@@ -32,7 +32,7 @@ Start with: runi init demo && runi -C demo run
 Learn more: runi docs tutorial.md")]
 pub(crate) struct Cli {
     #[command(flatten)]
-    pub global: Global,
+    pub global: GlobalArgs,
     #[command(subcommand)]
     pub command: Command,
 }
@@ -82,7 +82,7 @@ impl Cli {
 
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
-pub(crate) struct Global {
+pub(crate) struct GlobalArgs {
     /// Run as if started in DIR
     #[arg(short = 'C', long = "directory", value_name = "DIR", global = true)]
     pub directory: Option<PathBuf>,
@@ -109,7 +109,7 @@ pub(crate) struct Global {
     pub verbose: u8,
 }
 
-impl Global {
+impl GlobalArgs {
     /// The directory of `-C`, or else the current one.
     pub(crate) fn directory(&self) -> &Path {
         self.directory.as_deref().unwrap_or(Path::new("."))

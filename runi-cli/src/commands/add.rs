@@ -1,11 +1,11 @@
 //! `runi add`: adds a package, whose contracts and reusable steps the workspace can use.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::packages;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::{ArgGroup, Args};
 use runi_diff::edit::with_package;
@@ -41,7 +41,11 @@ pub(crate) struct AddArgs {
     pub artifact: Option<String>,
 }
 
-pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &AddArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let root = workspace::root(global)?;
     let text = files::read(&root.join(FILE))?;
 
@@ -107,7 +111,7 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
 
     let count = plural(fetched.files() as u64, "file");
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Added",
         &format!(
             "the package `{}` with {count} in `{PACKAGES}/{}`; commit them",

@@ -1,12 +1,12 @@
 //! `runi apply`: makes the cluster run what the workspace declares.
 
 use super::plan;
-use crate::cli::Global;
-use crate::cluster::{Cluster, once};
+use crate::cli::GlobalArgs;
+use crate::cluster::{ClusterSession, once};
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::print_state;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use prost::Message;
 use runi_api::v1::action::Kind;
@@ -37,8 +37,12 @@ pub(crate) struct ApplyArgs {
     pub wait: bool,
 }
 
-pub(super) fn exec(args: &ApplyArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let cluster = Cluster::connect()?;
+pub(super) fn exec(
+    args: &ApplyArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let cluster = ClusterSession::connect()?;
     let plan = match &args.plan {
         Some(path) => {
             let path = global.directory().join(path);
@@ -56,7 +60,7 @@ pub(super) fn exec(args: &ApplyArgs, global: &Global, shell: &Shell) -> Result<E
 
 /// Prints a plan, and does what it says.
 pub(super) fn execute(
-    cluster: &Cluster,
+    cluster: &ClusterSession,
     plan: Plan,
     remove: bool,
     wait: bool,
@@ -101,7 +105,7 @@ pub(super) fn execute(
 }
 
 /// `runi apply` does not repeat a failed run if the same version has succeeded before, so it only warns.
-fn warn_of_failed(cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
+fn warn_of_failed(cluster: &ClusterSession, shell: &Shell) -> Result<(), CommandError> {
     let scenarios = cluster
         .call(async |client| client.list_scenarios(ListScenariosRequest::default()).await)?
         .scenarios;
@@ -127,12 +131,16 @@ fn warn_of_failed(cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> 
 
 /// Reports runs that have been started, and waits for them if this is wanted.
 pub(super) fn started(
-    cluster: &Cluster,
+    cluster: &ClusterSession,
     runs: &[Run],
     wait: bool,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    shell.status(Tone::Good, "Started", &plural(runs.len() as u64, "run"));
+    shell.status(
+        StatusTone::Good,
+        "Started",
+        &plural(runs.len() as u64, "run"),
+    );
     if !wait {
         if !runs.is_empty() {
             shell.help("`runi runs ps` shows their status");

@@ -1,7 +1,7 @@
 //! `runi build`: compiles the workspace to an artifact.
 
 use crate::artifact;
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use clap::Args;
@@ -21,7 +21,11 @@ pub(crate) struct BuildArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &BuildArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let artifact = artifact::current(global, shell)?;
     if args.format == DataFormat::Json {
         shell.print_json(&json!({ "name": artifact.name(), "version": artifact.version(), "digest": artifact.digest() }))?;

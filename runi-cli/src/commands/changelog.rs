@@ -1,10 +1,10 @@
 //! `runi changelog`: a section for the changelog, generated from the changes in meaning.
 
-use crate::cli::Global;
-use crate::comparison::{self, Comparison};
+use crate::cli::GlobalArgs;
+use crate::comparison::{self, WorkspaceComparison};
 use crate::error::{CommandError, Exit};
 use crate::files;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_diff::DiffRequest;
@@ -32,7 +32,7 @@ pub(crate) struct ChangelogArgs {
 
 pub(super) fn exec(
     args: &ChangelogArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let range = match &args.range {
@@ -41,11 +41,11 @@ pub(super) fn exec(
     };
 
     // Only the two versions are compared, even if contracts have to be compatible with earlier ones.
-    let options = comparison::Options {
+    let options = comparison::ComparisonOptions {
         history: Some(CompatibilityHistory::Last),
-        ..comparison::Options::default()
+        ..comparison::ComparisonOptions::default()
     };
-    let Comparison { diff, .. } =
+    let WorkspaceComparison { diff, .. } =
         comparison::compare(&DiffRequest::Range(range.clone()), &options, global)?;
 
     let date = args
@@ -69,7 +69,7 @@ pub(super) fn exec(
         &insert_section(&files::read_or_empty(&path)?, &section),
     )?;
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Wrote",
         &format!("the changes since {range} to {file}"),
     );
@@ -77,7 +77,7 @@ pub(super) fn exec(
 }
 
 /// The newest version tag before HEAD.
-fn newest_version_tag(global: &Global) -> Result<String, CommandError> {
+fn newest_version_tag(global: &GlobalArgs) -> Result<String, CommandError> {
     let repository = GitRepository::discover(&workspace::root(global)?)?;
     let tag = repository.newest_version(&repository.head_commit()?)?;
     tag.map(|tag| tag.name).ok_or_else(|| {

@@ -1,10 +1,10 @@
 //! `runi check`: checks all files without reading any data.
 
-use crate::cli::{DiagnosticFormat, Global};
+use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::text::{elapsed, plural};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use std::time::Instant;
@@ -27,7 +27,11 @@ pub(crate) struct CheckArgs {
     pub stats: bool,
 }
 
-pub(super) fn exec(args: &CheckArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &CheckArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let start = Instant::now();
     let (workspace, report) = workspace::check(global)?;
     workspace::print_diagnostics(
@@ -52,9 +56,9 @@ pub(super) fn exec(args: &CheckArgs, global: &Global, shell: &Shell) -> Result<E
         };
         let problems = workspace::count_problems(&report);
         let tone = if exit == Exit::Ok {
-            Tone::Good
+            StatusTone::Good
         } else {
-            Tone::Bad
+            StatusTone::Bad
         };
         shell.status(
             tone,

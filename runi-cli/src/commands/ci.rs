@@ -1,13 +1,13 @@
 //! `runi ci`: check, test and diff in one command, with a report for the pull request.
 
-use crate::cli::{DiagnosticFormat, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DiagnosticFormat, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::render::ci;
 use crate::render::diff::to_text as diff_to_text;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_api::v1::Plan;
@@ -47,7 +47,11 @@ pub(crate) struct CiArgs {
     pub plan: bool,
 }
 
-pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &CiArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, report) = workspace::check(global)?;
     let root = workspace::root(global)?;
     // With errors, results of tests would not be reliable.
@@ -68,7 +72,7 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
         .base
         .as_ref()
         .map_or(DiffRequest::Branch, |base| DiffRequest::Since(base.clone()));
-    let diff = comparison::compare(&request, &comparison::Options::default(), global)
+    let diff = comparison::compare(&request, &comparison::ComparisonOptions::default(), global)
         .map(|comparison| comparison.diff);
 
     // On GitHub, paths are relative to the repository.
@@ -133,7 +137,11 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
     let diff = diff?;
     let failed = report.has_errors() || tests.iter().any(|test| !test.is_ok()) || diff.is_denied();
     shell.status(
-        if failed { Tone::Bad } else { Tone::Good },
+        if failed {
+            StatusTone::Bad
+        } else {
+            StatusTone::Good
+        },
         "Reviewed",
         &summary.replace('\n', "; "),
     );
@@ -147,7 +155,7 @@ pub(super) fn exec(args: &CiArgs, global: &Global, shell: &Shell) -> Result<Exit
 fn plan(
     report: &CheckReport,
     tests: &[TestResult],
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Plan, CommandError> {
     let has_problems = || CommandError::problems("the workspace has errors, or a test fails");
@@ -155,8 +163,8 @@ fn plan(
         return Err(has_problems());
     }
     // What has drifted is no part of the change.
-    let made =
-        Cluster::connect().and_then(|cluster| super::plan::make(&cluster, true, global, shell));
+    let made = ClusterSession::connect()
+        .and_then(|cluster| super::plan::make(&cluster, true, global, shell));
     made.map_err(|error| {
         if error.is_reported {
             has_problems()
@@ -193,7 +201,11 @@ fn print_results(
     shell: &Shell,
 ) {
     workspace::print_diagnostics(report, DiagnosticFormat::Human, "", shell);
-    shell.status(Tone::Note, "Checked", &workspace::count_problems(report));
+    shell.status(
+        StatusTone::Note,
+        "Checked",
+        &workspace::count_problems(report),
+    );
     tests
         .iter()
         .filter(|test| !test.is_ok())

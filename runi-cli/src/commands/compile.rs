@@ -1,12 +1,12 @@
 //! `runi compile`: shows the pipeline of a scenario without running it, or writes it as SQL or Rust.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::comparison;
 use crate::emitted_crate;
 use crate::error::{CommandError, Exit};
-use crate::render::graph::Graph;
+use crate::render::graph::PipelineDiagram;
 use crate::render::{dot, mermaid, plan};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::{Args, ValueEnum};
 use runi_emit::{DuckDbDialect, PostgresDialect, ScriptDialect};
@@ -26,11 +26,11 @@ pub(crate) struct CompileArgs {
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Emit::Plan, value_name = "WHAT")]
-    pub emit: Emit,
+    #[arg(long, value_enum, default_value_t = EmitFormat::Plan, value_name = "WHAT")]
+    pub emit: EmitFormat,
     /// Database for `--emit sql`
     #[arg(long, value_enum, value_name = "NAME", required_if_eq("emit", "sql"))]
-    pub dialect: Option<Database>,
+    pub dialect: Option<TargetDatabase>,
     /// Directory for `--emit rust`
     #[arg(long, value_name = "DIRECTORY", required_if_eq("emit", "rust"))]
     pub out: Option<PathBuf>,
@@ -40,13 +40,13 @@ pub(crate) struct CompileArgs {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Database {
+pub(crate) enum TargetDatabase {
     Duckdb,
     Postgres,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Emit {
+pub(crate) enum EmitFormat {
     /// The stages of the pipeline as text
     Plan,
     Dot,
@@ -61,24 +61,33 @@ pub(crate) enum Emit {
 
 pub(super) fn exec(
     args: &CompileArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let (_, pipelines) =
-        workspace::select_pipelines(global, &args.scenarios, args.emit == Emit::Json, shell)?;
-    let graphs = || pipelines.iter().map(Graph::new).collect::<Vec<_>>();
+    let (_, pipelines) = workspace::select_pipelines(
+        global,
+        &args.scenarios,
+        args.emit == EmitFormat::Json,
+        shell,
+    )?;
+    let graphs = || {
+        pipelines
+            .iter()
+            .map(PipelineDiagram::new)
+            .collect::<Vec<_>>()
+    };
     match args.emit {
-        Emit::Plan => shell.print(
+        EmitFormat::Plan => shell.print(
             &pipelines
                 .iter()
                 .map(plan::render)
                 .collect::<Vec<_>>()
                 .join("\n"),
         ),
-        Emit::Dot => shell.print(&dot::render(&graphs())),
-        Emit::Mermaid => shell.print(&mermaid::render(&graphs())),
-        Emit::Json => shell.print_json(&pipelines)?,
-        Emit::Sql | Emit::Rust => return translate(pipelines, args, global, shell),
+        EmitFormat::Dot => shell.print(&dot::render(&graphs())),
+        EmitFormat::Mermaid => shell.print(&mermaid::render(&graphs())),
+        EmitFormat::Json => shell.print_json(&pipelines)?,
+        EmitFormat::Sql | EmitFormat::Rust => return translate(pipelines, args, global, shell),
     }
     Ok(Exit::Ok)
 }
@@ -86,7 +95,7 @@ pub(super) fn exec(
 fn translate(
     mut pipelines: Vec<Pipeline>,
     args: &CompileArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     if args.interval.is_some() && pipelines.iter().all(|pipeline| pipeline.interval.is_none()) {
@@ -121,7 +130,7 @@ fn translate(
         let emitted = runi_emit::rust(&pipelines);
         emitted_crate::write(&global.directory().join(directory), &emitted.files)?;
         shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Wrote",
             &format!(
                 "the crate `{}`; its README.md says how to build and run it",
@@ -130,7 +139,7 @@ fn translate(
         );
         ("crate", emitted.gaps)
     } else {
-        let dialect: &dyn ScriptDialect = if args.dialect == Some(Database::Postgres) {
+        let dialect: &dyn ScriptDialect = if args.dialect == Some(TargetDatabase::Postgres) {
             &PostgresDialect
         } else {
             &DuckDbDialect

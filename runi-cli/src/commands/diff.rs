@@ -1,10 +1,10 @@
 //! `runi diff`: compares two versions.
 
-use crate::cli::Global;
-use crate::comparison::{self, Comparison};
+use crate::cli::GlobalArgs;
+use crate::comparison::{self, WorkspaceComparison};
 use crate::error::{CommandError, Exit};
 use crate::render::diff::{summary, to_text};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace::exit_of_errors;
 use clap::{Args, ValueEnum};
 use runi_diff::DiffRequest;
@@ -80,14 +80,18 @@ pub(crate) enum ExitOn {
     Denied,
 }
 
-pub(super) fn exec(args: &DiffArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let options = comparison::Options {
+pub(super) fn exec(
+    args: &DiffArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let options = comparison::ComparisonOptions {
         history: args.history.clone(),
         with_data: args.with_data.clone(),
         live: args.live,
         today: args.today,
     };
-    let Comparison {
+    let WorkspaceComparison {
         diff,
         workspace,
         prefix,
@@ -98,9 +102,9 @@ pub(super) fn exec(args: &DiffArgs, global: &Global, shell: &Shell) -> Result<Ex
         DiffFormat::Human => {
             shell.print(&to_text(&diff, shell.colors_stdout(), global.verbose > 0));
             let tone = match (diff.is_denied(), diff.uncompared().is_empty()) {
-                (true, _) => Tone::Bad,
-                (false, false) => Tone::Warn,
-                (false, true) => Tone::Good,
+                (true, _) => StatusTone::Bad,
+                (false, false) => StatusTone::Warn,
+                (false, true) => StatusTone::Good,
             };
             shell.status(tone, "Compared", &summary(&diff));
         }

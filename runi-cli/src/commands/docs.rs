@@ -1,9 +1,9 @@
 //! `runi docs`: opens or searches the documentation of Runi.
 
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -34,7 +34,11 @@ pub(crate) struct DocsArgs {
 /// How many sections a search prints.
 const HITS: usize = 8;
 
-pub(super) fn exec(args: &DocsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &DocsArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     if args.words.is_empty() {
         open(args.out.as_deref(), global, shell)
     } else {
@@ -42,7 +46,7 @@ pub(super) fn exec(args: &DocsArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
 }
 
-fn open(out: Option<&Path>, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+fn open(out: Option<&Path>, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let directory = match out.map(|out| global.directory().join(out)) {
         Some(out) if std::fs::read_dir(&out).is_ok_and(|mut entries| entries.next().is_some()) => {
             return Err(
@@ -83,7 +87,7 @@ fn open(out: Option<&Path>, global: &Global, shell: &Shell) -> Result<Exit, Comm
     }
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Wrote",
         "the documentation; open this file in a browser, or search here with `runi docs WORDS`",
     );
@@ -134,7 +138,7 @@ fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, Comman
 
     if count == 0 {
         shell.status(
-            Tone::Warn,
+            StatusTone::Warn,
             "Found",
             "no section with all of these words; `runi docs README.md` lists all pages",
         );
@@ -142,7 +146,7 @@ fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, Comman
     }
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Found",
         &format!(
             "{}{}",

@@ -1,10 +1,10 @@
 //! `runi fix`: applies the fixes of diagnostics.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 
@@ -19,7 +19,11 @@ pub(crate) struct FixArgs {
     pub r#unsafe: bool,
 }
 
-pub(super) fn exec(args: &FixArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &FixArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, report) = workspace::check(global)?;
     let root = workspace::root(global)?;
     workspace::require_readable(&report, "")?;
@@ -35,11 +39,11 @@ pub(super) fn exec(args: &FixArgs, global: &Global, shell: &Shell) -> Result<Exi
         plural(changes.applied.len() as u64, "problem"),
         plural(changes.files.len() as u64, "file"),
     );
-    shell.status(Tone::Good, word, &format!("{problems} in {files}"));
+    shell.status(StatusTone::Good, word, &format!("{problems} in {files}"));
 
     for title in &changes.rejected {
         shell.status(
-            Tone::Warn,
+            StatusTone::Warn,
             "Skipped",
             &format!("{title}: this would cause new errors"),
         );
@@ -49,7 +53,7 @@ pub(super) fn exec(args: &FixArgs, global: &Global, shell: &Shell) -> Result<Exi
         let text = format!(
             "{fixes}, which may affect results: `runi check` shows them, `--unsafe` applies them"
         );
-        shell.status(Tone::Note, "Skipped", &text);
+        shell.status(StatusTone::Note, "Skipped", &text);
     }
 
     Ok(if args.dry_run && !changes.files.is_empty() {

@@ -1,9 +1,9 @@
 //! `runi fmt`: formats contract and feature files.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_lang::syntax;
@@ -30,7 +30,11 @@ pub(crate) struct FmtArgs {
 }
 
 /// Formats files in place, or stdin to stdout.
-pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &FmtArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     if args.paths.iter().any(|path| path == Path::new("-")) {
         if args.paths.len() > 1 {
             return Err(CommandError::usage(
@@ -57,7 +61,7 @@ pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exi
         };
         let Ok(text) = String::from_utf8(bytes) else {
             shell.status(
-                Tone::Warn,
+                StatusTone::Warn,
                 "Skipped",
                 &format!("{}: it is not UTF-8", path.display()),
             );
@@ -74,13 +78,13 @@ pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exi
             shell.print(&path.display().to_string());
         } else {
             files::write(path, &formatted)?;
-            shell.status(Tone::Good, "Formatted", &path.display().to_string());
+            shell.status(StatusTone::Good, "Formatted", &path.display().to_string());
         }
     }
 
     if args.check && changed > 0 {
         shell.status(
-            Tone::Bad,
+            StatusTone::Bad,
             "Found",
             &format!(
                 "{changed} of {} files unformatted; run `runi fmt` to format them",
@@ -111,7 +115,7 @@ fn format_stdin(args: &FmtArgs, shell: &Shell) -> Result<Exit, CommandError> {
     Ok(Exit::Ok)
 }
 
-fn workspace_files(global: &Global) -> Result<Vec<PathBuf>, CommandError> {
+fn workspace_files(global: &GlobalArgs) -> Result<Vec<PathBuf>, CommandError> {
     let (workspace, _) = workspace::check(global)?;
     let root = workspace::root(global)?;
     Ok(workspace

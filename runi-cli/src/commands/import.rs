@@ -1,9 +1,9 @@
 //! `runi import dbt`: creates a workspace from a project of dbt, and lists what differs.
 
 use super::init::{created, refuse_existing, write_new};
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use runi_interop::dbt::{self, DbtDialect, DbtImport, DbtImportOptions, FindingEffect};
@@ -42,7 +42,11 @@ pub(crate) struct DbtArgs {
     format: DataFormat,
 }
 
-pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &DbtArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (project, target) = (
         global.directory().join(&args.project),
         global.directory().join(&args.out),
@@ -103,7 +107,11 @@ pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exi
         count(FindingEffect::Ignored)
     );
     shell.status(
-        if missing == 0 { Tone::Good } else { Tone::Warn },
+        if missing == 0 {
+            StatusTone::Good
+        } else {
+            StatusTone::Warn
+        },
         "Imported",
         &format!("{}; {rest}", import.summary()),
     );

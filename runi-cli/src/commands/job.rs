@@ -3,13 +3,13 @@
 
 use super::replay;
 use crate::artifact;
-use crate::cli::Global;
-use crate::cluster::{Cluster, once};
+use crate::cli::GlobalArgs;
+use crate::cluster::{ClusterSession, once};
 use crate::commands::privacy::erase;
 use crate::commands::runs::trigger::target;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::print_state;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use prost::Message;
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 /// What `runi privacy erase` and `runi replay` have in common.
 #[derive(Debug, Args)]
-pub(crate) struct ClusterArgs {
+pub(crate) struct RemoteJobArgs {
     /// Run on the cluster, using the deployed version, secrets and data
     #[arg(long)]
     pub cluster: bool,
@@ -58,15 +58,15 @@ pub(crate) struct JobArgs {
 }
 
 /// Where an erasure or a replay does its work.
-pub(super) struct Site<'a> {
-    pub global: &'a Global,
+pub(super) struct JobContext<'a> {
+    pub global: &'a GlobalArgs,
     pub shell: &'a Shell,
     pub is_json: bool,
     /// `None` outside of a cluster.
     pub job: Option<&'a JobArgs>,
 }
 
-impl Site<'_> {
+impl JobContext<'_> {
     /// As [`workspace::select_pipelines`].
     pub(super) fn select(
         &self,
@@ -79,12 +79,12 @@ impl Site<'_> {
 /// Lets the cluster do a job, and returns what it has printed.
 pub(super) fn start(
     request: StartJobRequest,
-    args: &ClusterArgs,
-    global: &Global,
+    args: &RemoteJobArgs,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<JobOutput, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
-    let cluster = Cluster::connect()?;
+    let cluster = ClusterSession::connect()?;
     let request = once(StartJobRequest {
         workspace,
         environment,
@@ -96,7 +96,7 @@ pub(super) fn start(
         .call(async |client| client.start_job(request()).await)?
         .id;
     shell.status(
-        Tone::Note,
+        StatusTone::Note,
         "Started",
         &format!("the run {id}; it continues if you exit, `runi runs logs` shows its report, and `runi runs cancel` stops it"),
     );
@@ -148,7 +148,11 @@ pub(super) fn place(workspace: &Workspace) -> String {
 }
 
 /// Fails only if the job has failed. Rows that stay are its result.
-pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &JobArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let request = global
         .slice
         .as_ref()
@@ -160,14 +164,14 @@ pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exi
     let files: Arc<dyn FileTree> =
         Arc::new(ArtifactTree::new(artifact.files()?, global.directory()));
     let (global, recorder) = (
-        Global {
+        GlobalArgs {
             files: Some(files),
             ..global.clone()
         },
         Shell::recording(request.quiet),
     );
     let (site, mut report) = (
-        Site {
+        JobContext {
             global: &global,
             shell: &recorder,
             is_json: request.json,

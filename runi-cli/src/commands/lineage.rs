@@ -1,6 +1,6 @@
 //! `runi lineage`: shows where output columns come from, or what uses a column.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::render::lineage;
 use crate::shell::Shell;
@@ -43,7 +43,7 @@ pub(crate) enum LineageFormat {
 
 pub(super) fn exec(
     args: &LineageArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let is_json = args.format == LineageFormat::Json;

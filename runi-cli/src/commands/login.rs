@@ -1,11 +1,11 @@
 //! `runi login`: gets credentials for a cluster from an identity provider.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
-use crate::login::{Login, providers};
-use crate::provider::{Confirmation, ask_user, is_job, of_job};
-use crate::shell::{Shell, Tone};
+use crate::login::{SavedCredentials, providers};
+use crate::provider::{ProviderTokens, ask_user, is_job, of_job};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::Location;
 use runi_api::v1::Provider;
@@ -36,10 +36,14 @@ pub(crate) struct LoginArgs {
     pub id_token: Option<PathBuf>,
 }
 
-pub(super) fn exec(args: &LoginArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &LoginArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let location = match &args.cluster {
         Some(location) => location.clone(),
-        None => Login::read()?
+        None => SavedCredentials::read()?
             .map(|login| login.location())
             .ok_or_else(|| {
                 CommandError::usage("you have not used a cluster yet")
@@ -50,7 +54,7 @@ pub(super) fn exec(args: &LoginArgs, global: &Global, shell: &Shell) -> Result<E
     let (provider, confirmation) = match &args.id_token {
         Some(path) => (
             None,
-            Confirmation {
+            ProviderTokens {
                 id_token: files::read(&global.directory().join(path))?
                     .trim()
                     .to_owned(),
@@ -67,7 +71,7 @@ pub(super) fn exec(args: &LoginArgs, global: &Global, shell: &Shell) -> Result<E
         }
     };
 
-    let (login, account) = Login::with(location, provider.as_ref(), confirmation)?;
+    let (login, account) = SavedCredentials::with(location, provider.as_ref(), confirmation)?;
     login.replace(shell)?;
 
     let account = account.account.unwrap_or_default();
@@ -77,7 +81,7 @@ pub(super) fn exec(args: &LoginArgs, global: &Global, shell: &Shell) -> Result<E
         format!(", in the groups {}", account.groups.join(", "))
     };
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Logged in",
         &format!("as `{}`{groups}", account.name),
     );

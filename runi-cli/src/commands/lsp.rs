@@ -1,7 +1,7 @@
 //! `runi lsp`: serves an editor, and runs its previews and tests as `runi show` and `runi test` do.
 
 use super::show::{self, RowFormat, ShowArgs};
-use crate::cli::{DiagnosticFormat, Global};
+use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use crate::{STACK_SIZE, comparison, workspace};
@@ -30,7 +30,7 @@ pub(crate) struct LspArgs {
     pub stdio: bool,
 }
 
-pub(super) fn exec(_: &LspArgs, global: &Global) -> Result<Exit, CommandError> {
+pub(super) fn exec(_: &LspArgs, global: &GlobalArgs) -> Result<Exit, CommandError> {
     let settings = AnalysisSettings {
         engine: workspace::engine(),
         environment: global.env.clone(),
@@ -54,8 +54,8 @@ pub(super) fn exec(_: &LspArgs, global: &Global) -> Result<Exit, CommandError> {
     }
 }
 
-fn run(job: &EditorJob, global: &Global) -> EditorJobOutcome {
-    let global = Global {
+fn run(job: &EditorJob, global: &GlobalArgs) -> EditorJobOutcome {
+    let global = GlobalArgs {
         directory: Some(job.root.clone()),
         files: Some(Arc::clone(&job.files)),
         ..global.clone()
@@ -91,7 +91,7 @@ fn run(job: &EditorJob, global: &Global) -> EditorJobOutcome {
 fn test(
     path: &str,
     lines: &RangeInclusive<usize>,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (workspace, mut report) = workspace::check(global)?;

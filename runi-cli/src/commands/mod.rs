@@ -40,7 +40,7 @@ pub(crate) mod up;
 mod update;
 mod watch;
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use clap::Subcommand;
@@ -146,7 +146,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(crate) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(crate) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::Init(args) => init::exec(args, global, shell),
             Self::Import(import::ImportCommand::Dbt(args)) => import::exec(args, global, shell),

@@ -1,13 +1,13 @@
 //! `runi plan`: compares what the workspace declares with what the cluster runs.
 
 use crate::artifact;
-use crate::cli::{DataFormat, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::commands::artifact::sign::test_and_sign;
 use crate::error::{CommandError, Exit};
 use crate::render;
 use crate::render::text::{bytes, plural};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use prost::Message;
 use runi_api::MAX_MESSAGE;
@@ -40,8 +40,12 @@ pub(crate) struct PlanArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &PlanArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let cluster = Cluster::connect()?;
+pub(super) fn exec(
+    args: &PlanArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let cluster = ClusterSession::connect()?;
     let plan = make(&cluster, args.keep_drift, global, shell)?;
     match args.format {
         DataFormat::Human => print(&plan, shell),
@@ -60,7 +64,7 @@ pub(super) fn print(plan: &Plan, shell: &Shell) {
     shell.print(&render::cluster::plan(plan));
     let (changes, unchanged) = (plural(plan.actions.len() as u64, "action"), plan.unchanged);
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Planned",
         &format!(
             "{changes} for `{}` in `{}`; {unchanged} unchanged",
@@ -71,9 +75,9 @@ pub(super) fn print(plan: &Plan, shell: &Shell) {
 
 /// Builds, tests, signs and uploads the artifact of the workspace, and compares it with the cluster. Prints errors before it fails.
 pub(super) fn make(
-    cluster: &Cluster,
+    cluster: &ClusterSession,
     keep_drift: bool,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Plan, CommandError> {
     let artifact = artifact::current(global, shell)?;
@@ -113,7 +117,7 @@ pub(super) fn make(
     if !verify(&artifact, &trust).passed() {
         match test_and_sign(&artifact, &ArtifactSigner::Key(key), global, shell) {
             Ok(passed) => shell.status(
-                Tone::Good,
+                StatusTone::Good,
                 "Signed",
                 &format!(
                     "{}; {} passed",
@@ -123,7 +127,7 @@ pub(super) fn make(
             ),
             Err(error) if error.is_reported => {
                 shell.status(
-                    Tone::Bad,
+                    StatusTone::Bad,
                     "Stopped",
                     "before the change; the current deployment is unchanged",
                 );

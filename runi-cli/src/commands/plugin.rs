@@ -1,9 +1,9 @@
 //! `runi plugin`: creates a plugin from a template.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::{Args, Subcommand, ValueEnum};
 use runi_diff::edit::with_plugin;
@@ -24,29 +24,29 @@ macro_rules! template {
 #[derive(Debug, Subcommand)]
 pub(crate) enum PluginCommand {
     /// Create a plugin with a function, a step, a format and a connector
-    New(NewArgs),
+    New(PluginNewArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  runi plugin new text\n  runi plugin new geo --language rust")]
-pub(crate) struct NewArgs {
+pub(crate) struct PluginNewArgs {
     /// Name of the plugin, and of its directory in `plugins`
     #[arg(value_name = "NAME")]
     name: String,
     /// Implementation language
-    #[arg(long, value_enum, default_value_t = Language::Python)]
-    language: Language,
+    #[arg(long, value_enum, default_value_t = PluginLanguage::Python)]
+    language: PluginLanguage,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Language {
+enum PluginLanguage {
     /// An external process, which must be explicitly allowed
     Python,
     /// A WebAssembly component, which also runs in a cluster
     Rust,
 }
 
-impl Language {
+impl PluginLanguage {
     /// The lines of `Plugin.toml` that say how the plugin runs, and its other files.
     fn files(self) -> (&'static str, &'static [(&'static str, &'static str)]) {
         match self {
@@ -73,8 +73,8 @@ impl Language {
 }
 
 impl PluginCommand {
-    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-        let Self::New(NewArgs { name, language }) = self;
+    pub(super) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
+        let Self::New(PluginNewArgs { name, language }) = self;
         if !is_package_name(name) {
             return Err(
                 CommandError::usage(format!("`{name}` is not a valid plugin name"))
@@ -140,15 +140,17 @@ impl PluginCommand {
         )?;
 
         shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Created",
             &format!(
                 "the plugin `{name}` in `{directory}`, and steps with examples in `{feature}`"
             ),
         );
         let first = match language {
-            Language::Python => format!("pip install pyarrow && export {ALLOW_PLUGINS}={name}"),
-            Language::Rust => {
+            PluginLanguage::Python => {
+                format!("pip install pyarrow && export {ALLOW_PLUGINS}={name}")
+            }
+            PluginLanguage::Rust => {
                 format!("rustup target add wasm32-unknown-unknown && sh {directory}/build.sh")
             }
         };

@@ -1,9 +1,9 @@
 //! `runi promote`: publishes the outputs of one environment in another one.
 
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::{number, table};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_engine::run::Promotion;
@@ -44,7 +44,7 @@ pub(crate) struct PromoteArgs {
 
 pub(super) fn exec(
     args: &PromoteArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let from = workspace::open(global)?;
@@ -63,7 +63,7 @@ pub(super) fn exec(
     };
 
     let is_json = args.format == DataFormat::Json;
-    let target = Global {
+    let target = GlobalArgs {
         env: Some(to.clone()),
         ..global.clone()
     };
@@ -129,7 +129,7 @@ pub(super) fn exec(
             place.environment
         )),
         (false, true) => shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Published",
             &format!("the outputs of `{}` in `{to}`", place.environment),
         ),

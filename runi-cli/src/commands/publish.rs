@@ -2,11 +2,11 @@
 
 use crate::artifact::{self, describe, in_directory, name, refuse};
 use crate::baseline;
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::commands::artifact::inspect::compare;
 use crate::error::{CommandError, Exit};
 use crate::render::text::{bytes, table};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_diff::git::CodeOwners;
@@ -49,7 +49,7 @@ pub(crate) struct PublishArgs {
 
 pub(super) fn exec(
     args: &PublishArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let root = workspace::root(global)?;
@@ -142,7 +142,7 @@ pub(super) fn exec(
     }
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         word,
         &format!("{} in `{target}`", name(&artifact)),
     );
@@ -237,7 +237,7 @@ fn resolve_registry(
     args: &PublishArgs,
     manifest: &WorkspaceManifest,
     root: &Path,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<ArtifactLocation, CommandError> {
     let (registry, base) = match (&args.to, &manifest.registry) {
         (Some(registry), _) => (registry, global.directory()),

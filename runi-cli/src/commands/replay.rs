@@ -1,11 +1,11 @@
 //! `runi replay`: lets quarantined records go through their scenario again.
 
-use super::job::{self, ClusterArgs, Site};
+use super::job::{self, JobContext, RemoteJobArgs};
 use super::run::print_outcome;
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::{number, plural, table};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::MAX_JOB;
 use runi_api::v1::replay::Action;
@@ -44,7 +44,7 @@ pub(crate) struct ReplayArgs {
     #[arg(long)]
     pub unchanged: bool,
     #[command(flatten)]
-    pub place: ClusterArgs,
+    pub place: RemoteJobArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
@@ -58,7 +58,7 @@ const PAGE: usize = MAX_JOB / 3;
 
 pub(super) fn exec(
     args: &ReplayArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (is_json, file) = (
@@ -97,7 +97,7 @@ pub(super) fn exec(
     if !args.place.cluster {
         return work(
             &request,
-            &Site {
+            &JobContext {
                 global,
                 shell,
                 is_json,
@@ -128,7 +128,7 @@ pub(super) fn exec(
 /// Replays here, which may be a slice. `done` gets what the cluster records, and the text that it exports.
 pub(super) fn work(
     request: &api::Replay,
-    site: &Site<'_>,
+    site: &JobContext<'_>,
     done: &mut JobReport,
 ) -> Result<Exit, CommandError> {
     let (shell, action) = (site.shell, request.action());
@@ -178,7 +178,7 @@ pub(super) fn work(
         (Action::List, refusal) => {
             list(&shown(&replay, site)?, site.is_json, shell)?;
             shell.status(
-                Tone::Note,
+                StatusTone::Note,
                 "Found",
                 &format!(
                     "{} in the quarantine",
@@ -206,7 +206,7 @@ pub(super) fn work(
             }
 
             shell.status(
-                Tone::Good,
+                StatusTone::Good,
                 "Exported",
                 &plural(records.len() as u64, "record"),
             );
@@ -264,7 +264,7 @@ fn refuse(pipeline: &Pipeline, why: &str, place: Option<&str>) -> CommandError {
 /// The records that wait. A cluster shows no sensitive cells, and only as many records as one replay can take.
 fn shown<'r>(
     replay: &'r QuarantineReplay<'_>,
-    site: &Site<'_>,
+    site: &JobContext<'_>,
 ) -> Result<Cow<'r, [PendingRecord]>, CommandError> {
     if site.job.is_none() {
         return Ok(Cow::Borrowed(&replay.waiting));
@@ -275,7 +275,7 @@ fn shown<'r>(
         if size > PAGE && !shown.is_empty() {
             let left = plural((replay.waiting.len() - shown.len()) as u64, "record");
             site.shell.status(
-                Tone::Warn,
+                StatusTone::Warn,
                 "Skipped",
                 &format!("{left}; they follow when the first ones are replayed"),
             );
@@ -394,14 +394,14 @@ fn report(
 
     for record in refused.iter().take(SHOWN) {
         shell.status(
-            Tone::Warn,
+            StatusTone::Warn,
             "Refused",
             &format!("the record {} {}", record.id, record.why),
         );
     }
     if refused.len() > SHOWN {
         shell.status(
-            Tone::Warn,
+            StatusTone::Warn,
             "Refused",
             &format!("{} more; `--format json` lists all", refused.len() - SHOWN),
         );
@@ -409,7 +409,7 @@ fn report(
 
     if before > 0 || runs.is_empty() && refused.is_empty() {
         shell.status(
-            Tone::Note,
+            StatusTone::Note,
             "Skipped",
             &format!("{} already replayed", plural(before as u64, "record")),
         );

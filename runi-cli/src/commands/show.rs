@@ -1,7 +1,7 @@
 //! `runi show`: prints the rows of a source, a step or an output.
 
 use super::run::{exit_when_overdue, interrupt_flag};
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::text::{data_table, plural};
@@ -54,7 +54,11 @@ pub(crate) enum RowFormat {
     Arrow,
 }
 
-pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &ShowArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let is_json = args.format == RowFormat::Json;
     let (scenario, step) = args
         .step

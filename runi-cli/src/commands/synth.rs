@@ -2,11 +2,11 @@
 
 use super::contract;
 use crate::cli::values::ArgValueError;
-use crate::cli::{DiagnosticFormat, Global};
+use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_formats::FormatWriter;
@@ -82,7 +82,11 @@ fn rows_of(text: &str) -> Result<(String, u64), ArgValueError> {
         ))
 }
 
-pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(crate) fn exec(
+    args: &SynthArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (workspace, mut report) = workspace::check(global)?;
     for name in std::iter::once(&args.contract).chain(args.rows_of.iter().map(|(name, _)| name)) {
         contract::select(&workspace, &report, Some(name))?;
@@ -290,7 +294,7 @@ fn print_summary(
     shell: &Shell,
 ) -> Result<(), CommandError> {
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Wrote",
         &format!("{} to {}", plural(args.rows, "row"), args.out),
     );

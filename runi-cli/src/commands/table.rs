@@ -1,10 +1,10 @@
 //! `runi table …`: looks after Delta tables.
 
 use super::contract;
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::{bytes, number, plural, table};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::{Args, Subcommand};
 use runi_connectors::delta::{ExistingTable, MaintenanceTask, TableChange, TableVersion};
@@ -27,7 +27,7 @@ pub(crate) enum TableCommand {
     /// Delete the files of old versions
     Vacuum(VacuumArgs),
     /// Restore an earlier version
-    Restore(RestoreArgs),
+    Restore(TableRestoreArgs),
 }
 
 #[derive(Debug, Args)]
@@ -106,7 +106,7 @@ The result is a new version with the old rows, so this can be undone too.
 
 Examples:
   runi table restore out/orders --to 12 --yes")]
-pub(crate) struct RestoreArgs {
+pub(crate) struct TableRestoreArgs {
     #[command(flatten)]
     pub task: TaskArgs,
     /// Version to restore, as listed by `runi table history`
@@ -115,7 +115,7 @@ pub(crate) struct RestoreArgs {
 }
 
 impl TableCommand {
-    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(super) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::History(args) => history(args, global, shell),
             Self::Compact(args) => change(&args.task, MaintenanceTask::Compact, global, shell),
@@ -145,7 +145,7 @@ impl TableCommand {
     }
 }
 
-fn open(path: &str, global: &Global) -> Result<ExistingTable, CommandError> {
+fn open(path: &str, global: &GlobalArgs) -> Result<ExistingTable, CommandError> {
     let root = workspace::root(global)?;
     let given = if scheme(path).is_some() {
         PathBuf::from(path)
@@ -202,7 +202,7 @@ fn own_table(place: &OwnLocation, given: &Path, root: &Path) -> PathBuf {
     }
 }
 
-fn history(args: &HistoryArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+fn history(args: &HistoryArgs, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let versions = open(&args.table, global)?.history(args.last.get())?;
     match args.format {
         DataFormat::Json => shell.print_json(&versions)?,
@@ -243,7 +243,7 @@ fn list(versions: &[TableVersion]) -> String {
 fn change(
     args: &TaskArgs,
     task: MaintenanceTask<'_>,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let table = open(&args.table, global)?;
@@ -261,8 +261,8 @@ fn change(
     let is_empty = change.is_empty();
     match describe(&args.table, task, &change) {
         (_, text) if is_empty => shell.note(&text),
-        ([_, done], text) if args.yes => shell.status(Tone::Good, done, &text),
-        ([planned, _], text) => shell.status(Tone::Note, planned, &text),
+        ([_, done], text) if args.yes => shell.status(StatusTone::Good, done, &text),
+        ([planned, _], text) => shell.status(StatusTone::Note, planned, &text),
     }
 
     if let Some(first) = change.undone_runs.first() {

@@ -1,10 +1,10 @@
 //! `runi update`: fetches packages again.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::packages;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_lang::workspace::lock::LockedPackage;
@@ -34,7 +34,7 @@ pub(crate) struct UpdateArgs {
 
 pub(super) fn exec(
     args: &UpdateArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let root = workspace::root(global)?;
@@ -71,7 +71,7 @@ pub(super) fn exec(
         };
         let fetched = match fetcher.fetch(name, source, mode) {
             Err(error @ (PackageError::NotLocked { .. } | PackageError::LockMismatch { .. })) => {
-                shell.status(Tone::Bad, "Rejected", &error.to_string());
+                shell.status(StatusTone::Bad, "Rejected", &error.to_string());
                 exit = Exit::Differences;
                 continue;
             }
@@ -104,5 +104,5 @@ fn print_update(old: Option<&LockedPackage>, new: &LockedPackage, shell: &Shell)
         ),
         None => ("Fetched", format!("`{name}` {}", revision(new))),
     };
-    shell.status(Tone::Good, verb, &text);
+    shell.status(StatusTone::Good, verb, &text);
 }

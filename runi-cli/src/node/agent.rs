@@ -1,11 +1,11 @@
 //! Starts the agent of this node and keeps it connected to the servers.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::commands::cluster::agent::{AgentArgs, NodeArgs, StateArgs};
 use crate::commands::run::interrupt_flag;
 use crate::error::{CommandError, Exit};
 use crate::machine::runtime;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use runi_agent::{Agent, DataDirectory, ServerConnector};
 use runi_api::v1::{Certificate, Resources};
 use runi_cluster::{
@@ -61,7 +61,7 @@ impl StateArgs {
     }
 
     /// Creates the directory if it is missing.
-    pub(crate) fn directory(&self, global: &Global) -> Result<PathBuf, CommandError> {
+    pub(crate) fn directory(&self, global: &GlobalArgs) -> Result<PathBuf, CommandError> {
         let directory = match &self.state {
             Some(directory) => std::path::absolute(global.directory().join(directory))
                 .map_err(CommandError::io("use", directory))?,
@@ -78,7 +78,7 @@ impl NodeArgs {
     /// Resolves each `--data [HERD=]DIR` against the directory of `-C`.
     pub(super) fn data_directories(
         &self,
-        global: &Global,
+        global: &GlobalArgs,
     ) -> Result<Vec<DataDirectory>, CommandError> {
         let resolve = |text: &String| {
             let (herd, path) = match text.split_once('=') {
@@ -117,7 +117,7 @@ impl NodeArgs {
                 |herd| format!("the herd `{herd}`"),
             );
             shell.status(
-                Tone::Note,
+                StatusTone::Note,
                 "Using",
                 &format!("the data in `{}` for {herd}", path.display()),
             );
@@ -234,14 +234,14 @@ pub(crate) async fn serve(
             if !is_leaving(directory) {
                 return Err(CommandError::environment(refused.message()));
             }
-            shell.status(Tone::Good, "Left", "the cluster");
+            shell.status(StatusTone::Good, "Left", "the cluster");
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 
     shell.status(
-        Tone::Note,
+        StatusTone::Note,
         "Stopping",
         "the agent; unfinished runs will be retried",
     );
@@ -252,7 +252,7 @@ pub(crate) async fn serve(
 
 pub(crate) fn run_agent(
     args: &AgentArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     protect_memory()?;
@@ -273,7 +273,7 @@ pub(crate) fn run_agent(
         )?;
 
         shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Ready",
             &format!(
                 "`{}` for the cluster at {}",

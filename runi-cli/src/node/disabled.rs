@@ -1,6 +1,6 @@
 //! Replaces the `node` module in builds without the `cluster` feature.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, write_stderr};
 use crate::slice::SliceRequest;
@@ -14,7 +14,7 @@ pub(crate) use self::{
 
 const MISSING: MissingFeature = MissingFeature::new("cluster", "cluster servers and agents");
 
-pub(crate) fn unavailable<A>(_: &A, _: &Global, _: &Shell) -> Result<Exit, CommandError> {
+pub(crate) fn unavailable<A>(_: &A, _: &GlobalArgs, _: &Shell) -> Result<Exit, CommandError> {
     Err(MISSING.into())
 }
 

@@ -1,14 +1,18 @@
 //! Changes the state directory of this node: joining, leaving and restoring a backup.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::commands::cluster::agent::StateArgs;
 use crate::commands::cluster::nodes::{JoinArgs, LeaveArgs, RestoreArgs};
 use crate::error::{CommandError, Exit};
 use crate::machine::runtime;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 
-pub(crate) fn join(args: &JoinArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(crate) fn join(
+    args: &JoinArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (directory, name) = (args.node.directory(global)?, args.node.name());
     runtime()?.block_on(runi_cluster::join(
         &directory,
@@ -22,7 +26,7 @@ pub(crate) fn join(args: &JoinArgs, global: &Global, shell: &Shell) -> Result<Ex
         "up --listen 0.0.0.0:7411 --address HOST"
     };
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Joined",
         &format!(
             "as `{name}`; `runi {start} --state {}` starts it",
@@ -34,7 +38,7 @@ pub(crate) fn join(args: &JoinArgs, global: &Global, shell: &Shell) -> Result<Ex
 
 pub(crate) fn leave(
     args: &LeaveArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let directory = StateArgs {
@@ -44,19 +48,23 @@ pub(crate) fn leave(
     .directory(global)?;
     let waiting = |runs| {
         shell.status(
-            Tone::Note,
+            StatusTone::Note,
             "Waiting",
             &format!("for {} to finish", plural(runs, "run")),
         )
     };
     let name = runtime()?.block_on(runi_cluster::leave(&directory, waiting))?;
-    shell.status(Tone::Good, "Left", &format!("the cluster as `{name}`"));
+    shell.status(
+        StatusTone::Good,
+        "Left",
+        &format!("the cluster as `{name}`"),
+    );
     Ok(Exit::Ok)
 }
 
 pub(crate) fn restore(
     args: &RestoreArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let directory = args.node.directory(global)?;
@@ -67,7 +75,7 @@ pub(crate) fn restore(
     )?;
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Restored",
         &format!(
             "`{}`; `runi up --state {0}` starts the cluster",

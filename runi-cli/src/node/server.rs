@@ -1,13 +1,13 @@
 //! Starts a cluster server with its embedded agent, and saves the bootstrap user's credentials.
 
 use super::agent::{protect_memory, serve};
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::commands::up::UpArgs;
 use crate::commands::up::autoscale::AutoscaleArgs;
 use crate::error::{CommandError, Exit};
-use crate::login::Login;
+use crate::login::SavedCredentials;
 use crate::machine::runtime;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::{telemetry, workspace};
 use runi_agent::{Agent, DataDirectory, allow_many_files};
 use runi_cluster::{AutoscalerConfig, ClusterServer, CommitBuilder, NodeError, occupy};
@@ -26,7 +26,7 @@ impl From<NodeError> for CommandError {
 
 pub(crate) fn run_server(
     args: &UpArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     if args.listen.ip().is_unspecified() && args.address.is_none() {
@@ -74,19 +74,19 @@ pub(crate) fn run_server(
         }
         if server.is_new() {
             shell.status(
-                Tone::Note,
+                StatusTone::Note,
                 "Bootstrapped",
                 "a new cluster; to join an existing one, use `--join`",
             );
         }
 
         shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Ready",
             &format!("`{}` at https://{}", server.name(), server.address()),
         );
         shell.status(
-            Tone::Note,
+            StatusTone::Note,
             "Using",
             &format!("`{}` for the state", directory.display()),
         );
@@ -162,12 +162,12 @@ async fn check_login(server: &ClusterServer, shell: &Shell) {
         .ok()
         .flatten()
         .filter(|_| server.is_bootstrap_node());
-    if let Some(token) = known.as_ref().and_then(Login::lasting_token)
+    if let Some(token) = known.as_ref().and_then(SavedCredentials::lasting_token)
         && server.rejects_token(token).await
     {
         match new_login(server, shell).await {
             Ok(()) => shell.status(
-                Tone::Note,
+                StatusTone::Note,
                 "Replaced",
                 "your credentials, which were no longer valid",
             ),
@@ -180,8 +180,11 @@ async fn check_login(server: &ClusterServer, shell: &Shell) {
     std::future::pending().await
 }
 
-fn known_login(server: &ClusterServer) -> Result<Option<Login>, CommandError> {
-    Ok(Login::read()?.filter(|login| login.authority() == server.identity().authority()))
+fn known_login(server: &ClusterServer) -> Result<Option<SavedCredentials>, CommandError> {
+    Ok(
+        SavedCredentials::read()?
+            .filter(|login| login.authority() == server.identity().authority()),
+    )
 }
 
 async fn new_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandError> {
@@ -190,7 +193,7 @@ async fn new_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandE
     let credentials = server
         .create_credentials(&user, key.public().to_base64())
         .await?;
-    Login::new(credentials, &key)?.replace(shell)
+    SavedCredentials::new(credentials, &key)?.replace(shell)
 }
 
 fn server_failed(failure: impl Display, directory: &Path) -> CommandError {

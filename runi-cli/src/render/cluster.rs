@@ -2,7 +2,7 @@
 
 use super::run::lost_alert;
 use super::text::{bytes, duration, number, plural, table};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use runi_api::v1::action::Kind;
 use runi_api::v1::run::State;
 use runi_api::v1::{
@@ -429,12 +429,12 @@ pub(crate) fn time(time: Option<prost_types::Timestamp>) -> String {
 /// Prints how a run has ended, or why it waits.
 pub(crate) fn print_state(run: &Run, shell: &Shell) {
     let (tone, word) = match run.state() {
-        State::Succeeded => (Tone::Good, "Succeeded"),
-        State::Cancelled => (Tone::Warn, "Cancelled"),
-        State::Skipped => (Tone::Warn, "Skipped"),
-        State::Waiting => (Tone::Note, "Waiting"),
-        State::Running if run.following.is_some() => (Tone::Good, "Following"),
-        _ => (Tone::Bad, "Failed"),
+        State::Succeeded => (StatusTone::Good, "Succeeded"),
+        State::Cancelled => (StatusTone::Warn, "Cancelled"),
+        State::Skipped => (StatusTone::Warn, "Skipped"),
+        State::Waiting => (StatusTone::Note, "Waiting"),
+        State::Running if run.following.is_some() => (StatusTone::Good, "Following"),
+        _ => (StatusTone::Bad, "Failed"),
     };
     let reason = reason(run);
     let reason = if reason.is_empty() {

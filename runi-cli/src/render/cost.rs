@@ -83,7 +83,7 @@ pub(crate) fn to_text(report: &CostReport, by: Level) -> String {
 }
 
 /// One of the four things that have a price.
-struct Charge {
+struct FocusCharge {
     sku: &'static str,
     description: &'static str,
     /// The amount and its unit.
@@ -93,15 +93,16 @@ struct Charge {
     price: f64,
 }
 
-fn charges(line: &CostLine, prices: &Prices) -> [Charge; 4] {
-    let timed = |sku, description, seconds: f64, [small, large]: [&'static str; 2], price| Charge {
-        sku,
-        description,
-        consumed: (seconds, small),
-        priced: (seconds / 3600.0, large),
-        price,
-    };
-    let sized = |sku, description, size: u64, price| Charge {
+fn charges(line: &CostLine, prices: &Prices) -> [FocusCharge; 4] {
+    let timed =
+        |sku, description, seconds: f64, [small, large]: [&'static str; 2], price| FocusCharge {
+            sku,
+            description,
+            consumed: (seconds, small),
+            priced: (seconds / 3600.0, large),
+            price,
+        };
+    let sized = |sku, description, size: u64, price| FocusCharge {
         sku,
         description,
         consumed: (size as f64, "B"),
@@ -144,11 +145,12 @@ fn decimal(number: f64) -> String {
 }
 
 /// The columns of a row with their values. Empty ones are null.
+#[expect(clippy::too_many_lines, reason = "one table of the FOCUS columns")]
 fn focus_row(
     report: &CostReport,
     line: &CostLine,
     prices: &Prices,
-    charge: &Charge,
+    charge: &FocusCharge,
 ) -> Vec<(&'static str, String)> {
     let time = line.day.parse().map(Date::to_unix).unwrap_or_default();
     let (day, month) = (

@@ -1,10 +1,10 @@
 //! Renders graphs for Graphviz.
 
-use super::graph::{Graph, Shape};
+use super::graph::{PipelineDiagram, VertexShape};
 use std::fmt::Write;
 
 /// One `digraph` with a cluster per graph.
-pub(crate) fn render(graphs: &[Graph]) -> String {
+pub(crate) fn render(graphs: &[PipelineDiagram]) -> String {
     let mut out = String::from(
         "digraph runi {\n  rankdir=LR;\n  node [fontname=\"sans-serif\", fontsize=11];\n",
     );
@@ -17,10 +17,10 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
         );
         for vertex in &graph.vertices {
             let shape = match vertex.shape {
-                Shape::Data => "cylinder",
-                Shape::Rows => "box",
-                Shape::Query => "hexagon",
-                Shape::Quarantine => "note",
+                VertexShape::Data => "cylinder",
+                VertexShape::Rows => "box",
+                VertexShape::Query => "hexagon",
+                VertexShape::Quarantine => "note",
             };
             let _ = writeln!(
                 out,

@@ -1,6 +1,6 @@
 //! Output of `runi contract gen`: the outcome of each contract, and the losses of the conversion.
 
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use runi_interop::ImportedContracts;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ pub(crate) enum FileState {
 
 /// The outcome of a contract and its file.
 #[derive(Serialize)]
-pub(crate) struct Outcome {
+pub(crate) struct GeneratedFileOutcome {
     pub name: String,
     pub path: String,
     pub source: String,
@@ -31,8 +31,8 @@ pub(crate) struct Outcome {
 }
 
 /// Prints whether each contract matches its source.
-pub(crate) fn print_drift(outcomes: &[Outcome], shell: &Shell) {
-    for Outcome {
+pub(crate) fn print_drift(outcomes: &[GeneratedFileOutcome], shell: &Shell) {
+    for GeneratedFileOutcome {
         name,
         path,
         source,
@@ -46,17 +46,17 @@ pub(crate) fn print_drift(outcomes: &[Outcome], shell: &Shell) {
                 let text = format!(
                     "drift P001: `{name}` of {source} has no contract; `runi contract gen` creates {path}"
                 );
-                shell.status(Tone::Bad, "Found", &text);
+                shell.status(StatusTone::Bad, "Found", &text);
             }
             FileState::Same => shell.status(
-                Tone::Good,
+                StatusTone::Good,
                 "Checked",
                 &format!("{path}: it matches {source}"),
             ),
             FileState::Changed => {
                 shell.print(diff);
                 shell.status(
-                    Tone::Bad,
+                    StatusTone::Bad,
                     "Found",
                     &format!("drift P001: {path} does not match {source}"),
                 );
@@ -66,8 +66,8 @@ pub(crate) fn print_drift(outcomes: &[Outcome], shell: &Shell) {
 }
 
 /// Prints which files were generated or changed, if the files were `written`.
-pub(crate) fn print_outcomes(outcomes: &[Outcome], written: bool, shell: &Shell) {
-    for Outcome {
+pub(crate) fn print_outcomes(outcomes: &[GeneratedFileOutcome], written: bool, shell: &Shell) {
+    for GeneratedFileOutcome {
         path,
         source,
         state,
@@ -78,14 +78,14 @@ pub(crate) fn print_outcomes(outcomes: &[Outcome], written: bool, shell: &Shell)
     } in outcomes
     {
         match state {
-            FileState::Same => shell.status(Tone::Good, "Unchanged", path),
+            FileState::Same => shell.status(StatusTone::Good, "Unchanged", path),
             _ if !written => {}
-            FileState::New => shell.status(Tone::Good, "Generated", path),
+            FileState::New => shell.status(StatusTone::Good, "Generated", path),
             FileState::Changed => {
-                shell.status(Tone::Good, "Changed", path);
+                shell.status(StatusTone::Good, "Changed", path);
                 if !kept.is_empty() {
                     shell.status(
-                        Tone::Note,
+                        StatusTone::Note,
                         "Kept",
                         &format!("parts that {source} does not contain: {}", kept.join("; ")),
                     );
@@ -93,14 +93,14 @@ pub(crate) fn print_outcomes(outcomes: &[Outcome], written: bool, shell: &Shell)
 
                 if !removed.is_empty() {
                     shell.status(
-                        Tone::Warn,
+                        StatusTone::Warn,
                         "Removed",
                         &format!("{}: no longer in {source}", removed.join(", ")),
                     );
                 }
                 if *comments_lost {
                     shell.status(
-                        Tone::Warn,
+                        StatusTone::Warn,
                         "Removed",
                         &format!("comments in {path}, because more than its fields changed"),
                     );
@@ -128,7 +128,10 @@ pub(crate) fn print_remarks(sources: &[(String, ImportedContracts)], shell: &She
     }
 }
 
-pub(crate) fn to_json(outcomes: &[Outcome], sources: &[(String, ImportedContracts)]) -> Value {
+pub(crate) fn to_json(
+    outcomes: &[GeneratedFileOutcome],
+    sources: &[(String, ImportedContracts)],
+) -> Value {
     let (mut losses, mut notes) = (Vec::new(), Vec::new());
     for (source, imported) in sources {
         for loss in &imported.losses {

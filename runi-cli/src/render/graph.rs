@@ -3,7 +3,7 @@
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum VertexShape {
     /// A source, or a sink except for the quarantine.
     Data,
     Rows,
@@ -13,28 +13,28 @@ pub(crate) enum Shape {
 }
 
 #[derive(Debug)]
-pub(crate) struct Vertex {
+pub(crate) struct DiagramVertex {
     /// Unique in the graph.
     pub id: String,
     pub label: Vec<String>,
-    pub shape: Shape,
+    pub shape: VertexShape,
 }
 
 #[derive(Debug)]
-pub(crate) struct Edge {
+pub(crate) struct DiagramEdge {
     pub from: String,
     pub to: String,
     pub label: String,
 }
 
 #[derive(Debug)]
-pub(crate) struct Graph {
+pub(crate) struct PipelineDiagram {
     pub title: String,
-    pub vertices: Vec<Vertex>,
-    pub edges: Vec<Edge>,
+    pub vertices: Vec<DiagramVertex>,
+    pub edges: Vec<DiagramEdge>,
 }
 
-impl Graph {
+impl PipelineDiagram {
     pub(crate) fn new(pipeline: &Pipeline) -> Self {
         let id = |name: &str| format!("{}/{name}", pipeline.slug);
         let node_id = |node: NodeId| id(pipeline.node_name(node));
@@ -59,27 +59,29 @@ impl Graph {
                             .iter()
                             .map(|binding| binding.contract.name.clone()),
                     );
-                    Shape::Data
+                    VertexShape::Data
                 }
                 NodeKind::Rows(rows) => {
-                    graph.edges.push(Edge {
+                    graph.edges.push(DiagramEdge {
                         from: node_id(rows.input),
                         to: id(&node.name),
                         label: String::new(),
                     });
                     label.extend(rows.uses.iter().filter(|uses| **uses != node.name).cloned());
-                    Shape::Rows
+                    VertexShape::Rows
                 }
                 NodeKind::Query(query) => {
-                    graph.edges.extend(query.views.iter().map(|(_, view)| Edge {
-                        from: node_id(*view),
-                        to: id(&node.name),
-                        label: String::new(),
-                    }));
-                    Shape::Query
+                    graph
+                        .edges
+                        .extend(query.views.iter().map(|(_, view)| DiagramEdge {
+                            from: node_id(*view),
+                            to: id(&node.name),
+                            label: String::new(),
+                        }));
+                    VertexShape::Query
                 }
             };
-            graph.vertices.push(Vertex {
+            graph.vertices.push(DiagramVertex {
                 id: id(&node.name),
                 label,
                 shape,
@@ -98,10 +100,10 @@ impl Graph {
                     .map(|binding| binding.contract.name.clone()),
             );
             let (shape, route) = match &sink.route {
-                RowRoute::All => (Shape::Data, String::new()),
-                RowRoute::When(sql) => (Shape::Data, format!("when {sql}")),
-                RowRoute::Otherwise => (Shape::Data, "otherwise".to_owned()),
-                RowRoute::Invalid => (Shape::Quarantine, "invalid".to_owned()),
+                RowRoute::All => (VertexShape::Data, String::new()),
+                RowRoute::When(sql) => (VertexShape::Data, format!("when {sql}")),
+                RowRoute::Otherwise => (VertexShape::Data, "otherwise".to_owned()),
+                RowRoute::Invalid => (VertexShape::Quarantine, "invalid".to_owned()),
             };
 
             if sink.route == RowRoute::Invalid {
@@ -109,19 +111,19 @@ impl Graph {
                     .nodes
                     .iter()
                     .filter(|node| matches!(node.kind, NodeKind::Source(_)));
-                graph.edges.extend(sources.map(|node| Edge {
+                graph.edges.extend(sources.map(|node| DiagramEdge {
                     from: id(&node.name),
                     to: vertex.clone(),
                     label: route.clone(),
                 }));
             } else {
-                graph.edges.push(Edge {
+                graph.edges.push(DiagramEdge {
                     from: node_id(sink.input),
                     to: vertex.clone(),
                     label: route,
                 });
             }
-            graph.vertices.push(Vertex {
+            graph.vertices.push(DiagramVertex {
                 id: vertex,
                 label,
                 shape,

@@ -1,11 +1,11 @@
 //! Renders graphs for Mermaid, which GitHub supports in Markdown.
 
-use super::graph::{Graph, Shape};
+use super::graph::{PipelineDiagram, VertexShape};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 /// One flowchart with a subgraph per graph.
-pub(crate) fn render(graphs: &[Graph]) -> String {
+pub(crate) fn render(graphs: &[PipelineDiagram]) -> String {
     let mut out = String::from("flowchart LR\n");
     let mut ids: BTreeMap<&str, String> = BTreeMap::new();
     for graph in graphs {
@@ -25,10 +25,10 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
                 .collect::<Vec<_>>()
                 .join("<br/>");
             let (open, close) = match vertex.shape {
-                Shape::Data => ("[(\"", "\")]"),
-                Shape::Rows => ("[\"", "\"]"),
-                Shape::Query => ("{{\"", "\"}}"),
-                Shape::Quarantine => (">\"", "\"]"),
+                VertexShape::Data => ("[(\"", "\")]"),
+                VertexShape::Rows => ("[\"", "\"]"),
+                VertexShape::Query => ("{{\"", "\"}}"),
+                VertexShape::Quarantine => (">\"", "\"]"),
             };
             let id = ids.get(vertex.id.as_str()).map_or("", String::as_str);
             let _ = writeln!(out, "    {id}{open}{label}{close}");

@@ -336,7 +336,7 @@ fn an_artifact_is_read_once_to_verify_it() {
     shell
         .args([
             "-c",
-            "\"$0\" verify; cat /proc/$$/io",
+            "\"$0\" artifact verify; cat /proc/$$/io",
             env!("CARGO_BIN_EXE_runi"),
         ])
         .current_dir(space.root());

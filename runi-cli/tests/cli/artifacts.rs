@@ -522,15 +522,33 @@ fn a_published_version_never_changes() {
         .exits(1)
         .stdout_has(&["a change since 1.0.0 is denied"]);
 
+    assert_downgrades_must_be_explicit(&user, &space, &artifact);
+
+    let inspect = |args: &[&str]| user.runi(&registry, &[&["artifact", "inspect"], args].concat());
+    inspect(&["orders"])
+        .exits(0)
+        .stdout_has(&["orders 2.0.0", "  contracts/orders.contract"]);
+    inspect(&["orders:1.0.0"])
+        .exits(0)
+        .stdout_has(&["orders 1.0.0"]);
+    inspect(&["orders:1.0.0", "orders:2.0.0"])
+        .exits(3)
+        .stdout_has(&["OrderRaw.amount"]);
+    inspect(&["orders:3.0.0"])
+        .exits(4)
+        .stderr_has(&["E1102", "1.0.0, 2.0.0"]);
+}
+
+fn assert_downgrades_must_be_explicit(user: &User, space: &Space, artifact: &str) {
     // Somebody hides the newest version.
-    let production = production(&space);
+    let production = production(space);
     let run = |reference: &str| {
         user.runi(
             &production,
             &["run", "--artifact", reference, "--policy", "trusted.toml"],
         )
     };
-    run(&artifact).exits(0);
+    run(artifact).exits(0);
     let old = Space::empty();
     user.runi(
         &old,
@@ -549,20 +567,6 @@ fn a_published_version_never_changes() {
         .stderr_has(&["2.0.0 ran here before"]);
     run(&format!("{}:1.0.0", text(&hidden))).exits(0);
     run(text(&hidden)).exits(0);
-
-    let inspect = |args: &[&str]| user.runi(&registry, &[&["artifact", "inspect"], args].concat());
-    inspect(&["orders"])
-        .exits(0)
-        .stdout_has(&["orders 2.0.0", "  contracts/orders.contract"]);
-    inspect(&["orders:1.0.0"])
-        .exits(0)
-        .stdout_has(&["orders 1.0.0"]);
-    inspect(&["orders:1.0.0", "orders:2.0.0"])
-        .exits(3)
-        .stdout_has(&["OrderRaw.amount"]);
-    inspect(&["orders:3.0.0"])
-        .exits(4)
-        .stderr_has(&["E1102", "1.0.0, 2.0.0"]);
 }
 
 #[test]

@@ -341,6 +341,7 @@ fn text(path: &str, bytes: &[u8]) -> CommandResult {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one table of cases")]
 fn malformed_source_files_are_coded_errors() {
     let brackets = "(".repeat(10_000);
     let feature = |expression: &str| {

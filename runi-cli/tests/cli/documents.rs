@@ -105,7 +105,8 @@ fn every_command_for_clusters_exists() {
         let name = command
             .split_whitespace()
             .skip(1)
-            .take_while(|word| word.chars().all(|c| c.is_ascii_lowercase()));
+            .take_while(|word| !word.starts_with('-'))
+            .take_while(|word| word.chars().all(|c| c.is_ascii_lowercase() || c == '-'));
         let help = space
             .runi(&name.chain(["--help"]).collect::<Vec<_>>())
             .exits(0);

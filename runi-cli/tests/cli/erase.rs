@@ -845,11 +845,29 @@ fn a_delta_log_with_absolute_paths_stops_the_erasure() {
     let absolute = format!("\"path\":\"{}/", space.path("out/customers").display());
     space.write(entry, original.replace("\"path\":\"", &absolute));
 
-    let done = space.runi(&["erase", ANN, "--yes"]);
+    let done = space.runi(&["privacy", "erase", ANN, "--yes"]);
     assert_ne!(done.code, Some(0));
     let output = format!("{}{}", done.stdout, done.stderr);
     assert!(output.contains("absolute or unnormalized"), "{output}");
 
     space.write(entry, original);
     assert_eq!(column(&space, "out/customers", "id"), ["6", "7", "8"]);
+}
+
+#[test]
+fn an_erasure_finds_the_delta_table_of_each_interval() {
+    let space = shop(
+        r#"
+Scenario: Daily
+  @source(type=csv, path="in/orders-${start}.csv", contract=Order) as orders
+  @interval(day)
+  @sink(type=delta, path="out/daily-${start}", contract=Order)
+"#,
+    );
+    let customers = || column(&space, "out/daily-2026-01-01", "customer_id");
+    assert_eq!(customers(), ["7", "8"]);
+
+    space.runi(&["privacy", "erase", ANN, "--yes"]);
+
+    assert_eq!(customers(), ["8"]);
 }

@@ -268,64 +268,7 @@ fn every_example_runs() {
             ("XDG_STATE_HOME", user.root().as_os_str()),
             ("RUNI_KEY_PASSPHRASE", "correct horse".as_ref()),
         ];
-        let runi = |args: &[&str]| {
-            let done = space.command(args).envs(signer).output().unwrap();
-            assert!(
-                done.status.success(),
-                "{args:?}: {}",
-                String::from_utf8_lossy(&done.stderr)
-            );
-        };
-        let needs_key = [
-            "runi artifact sign",
-            "runi publish",
-            "runi artifact keys rotate",
-            "runi artifact keys revoke",
-            "runi artifact verify",
-        ]
-        .iter()
-        .any(|start| example.starts_with(start));
-        if needs_key || example.contains(" registry") {
-            space.replace(
-                "Runi.toml",
-                "name = \"my-workspace\"",
-                "name = \"orders\"\nversion = \"1.0.0\"",
-            );
-            runi(&["artifact", "keys", "generate", "release"]);
-            space.commit("a key");
-            runi(&["artifact", "sign"]);
-        }
-        if example.starts_with("runi artifact inspect")
-            || example.starts_with("runi artifact verify")
-            || example.starts_with("runi artifact secure")
-            || example.starts_with("runi artifact sbom")
-        {
-            runi(&["build"]);
-        }
-        if example == "runi artifact verify out/orders.parquet" {
-            // The uncommitted change excludes too many rows.
-            git(
-                space.root(),
-                &["checkout", "-q", "v1.2.0", "--", "contracts"],
-            );
-            runi(&["run", "--sign"]);
-        }
-        if example.contains(" registry") {
-            runi(&["publish", "--to", "registry"]);
-        }
-        if example.starts_with("runi artifact sign --against") {
-            space.replace("Runi.toml", "version = \"1.0.0\"", "version = \"1.0.1\"");
-        }
-        if example.starts_with("runi show") && example.contains("--output") {
-            git(
-                space.root(),
-                &["checkout", "-q", "v1.2.0", "--", "contracts"],
-            );
-            runi(&["run"]);
-        }
-        if example.starts_with("runi table") {
-            space.runi(&["run", "write-a-table"]).exits(0);
-        }
+        prepare_example(example, &space, signer);
         std::fs::create_dir_all(space.path("home/.local/share/bash-completion/completions"))
             .unwrap();
         // The example's commit does not exist, and Graphviz may be missing.
@@ -356,5 +299,68 @@ fn every_example_runs() {
             matches!(done.status.code(), Some(0 | 1 | 3)) && !stderr.contains("panicked"),
             "{example}\n{stderr}"
         );
+    }
+}
+
+/// Creates the keys, artifacts and outputs that an example expects.
+#[cfg(unix)]
+fn prepare_example(example: &str, space: &Space, signer: [(&str, &std::ffi::OsStr); 2]) {
+    let runi = |args: &[&str]| {
+        let done = space.command(args).envs(signer).output().unwrap();
+        assert!(
+            done.status.success(),
+            "{args:?}: {}",
+            String::from_utf8_lossy(&done.stderr)
+        );
+    };
+    let needs_key = [
+        "runi artifact sign",
+        "runi publish",
+        "runi artifact keys rotate",
+        "runi artifact keys revoke",
+        "runi artifact verify",
+    ]
+    .iter()
+    .any(|start| example.starts_with(start));
+    if needs_key || example.contains(" registry") {
+        space.replace(
+            "Runi.toml",
+            "name = \"my-workspace\"",
+            "name = \"orders\"\nversion = \"1.0.0\"",
+        );
+        runi(&["artifact", "keys", "generate", "release"]);
+        space.commit("a key");
+        runi(&["artifact", "sign"]);
+    }
+    if example.starts_with("runi artifact inspect")
+        || example.starts_with("runi artifact verify")
+        || example.starts_with("runi artifact secure")
+        || example.starts_with("runi artifact sbom")
+    {
+        runi(&["build"]);
+    }
+    if example == "runi artifact verify out/orders.parquet" {
+        // The uncommitted change excludes too many rows.
+        git(
+            space.root(),
+            &["checkout", "-q", "v1.2.0", "--", "contracts"],
+        );
+        runi(&["run", "--sign"]);
+    }
+    if example.contains(" registry") {
+        runi(&["publish", "--to", "registry"]);
+    }
+    if example.starts_with("runi artifact sign --against") {
+        space.replace("Runi.toml", "version = \"1.0.0\"", "version = \"1.0.1\"");
+    }
+    if example.starts_with("runi show") && example.contains("--output") {
+        git(
+            space.root(),
+            &["checkout", "-q", "v1.2.0", "--", "contracts"],
+        );
+        runi(&["run"]);
+    }
+    if example.starts_with("runi table") {
+        space.runi(&["run", "write-a-table"]).exits(0);
     }
 }

@@ -274,7 +274,7 @@ fn check_refuses_what_cannot_work() {
         ("a list<json> @unique", "`@unique` cannot be used on `a`"),
         ("a json @pii(other) @mask(hash)", "returns text"),
         ("a json @default(\"{\")", "expected JSON"),
-        ("a map<json, json>", "map keys must be"),
+        ("a map<json, json>", "the keys of a map cannot be"),
     ] {
         events(fields, &[SOURCE, SINKS])
             .runi(&["check"])

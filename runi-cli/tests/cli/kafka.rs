@@ -326,28 +326,8 @@ fn ranges_end_at_gaps() {
     );
     let (contract, root) = (Some(&contract), space.root());
     let spec = SourceSpec::of("orders", &location, contract, root);
-    let read = |log: &dyn LogConnection,
-                offsets: PartitionOffsets|
-     -> Result<Vec<(i32, u64)>, EngineError> {
-        let (source, mut found) = (
-            log.read(
-                &spec,
-                &offsets,
-                &ReadOptions {
-                    batch_rows: 2,
-                    ..ReadOptions::default()
-                },
-            )?,
-            Vec::new(),
-        );
-        while let Some(mut piece) = source.reader.next()? {
-            while let Some(decoded) = piece.next_batch()? {
-                let raw = &decoded.rows.origin.as_ref().unwrap().chunk.raw;
-                found.extend((0..decoded.rows.len()).map(|row| raw.offset(row).unwrap()));
-            }
-        }
-        Ok(found)
-    };
+    let read =
+        |log: &dyn LogConnection, offsets: PartitionOffsets| read_offsets(log, &spec, &offsets);
     let log = kafka.open_log(&spec).unwrap();
     assert_eq!(
         log.offsets(&PartitionOffsets::new(), Duration::ZERO)
@@ -403,6 +383,32 @@ fn ranges_end_at_gaps() {
         read(&*log, [(1, 50..60)].into()).unwrap_err().code(),
         "E1903"
     );
+}
+
+/// The partition and offset of each record in `offsets`.
+fn read_offsets(
+    log: &dyn LogConnection,
+    spec: &SourceSpec<'_>,
+    offsets: &PartitionOffsets,
+) -> Result<Vec<(i32, u64)>, EngineError> {
+    let (source, mut found) = (
+        log.read(
+            spec,
+            offsets,
+            &ReadOptions {
+                batch_rows: 2,
+                ..ReadOptions::default()
+            },
+        )?,
+        Vec::new(),
+    );
+    while let Some(mut piece) = source.reader.next()? {
+        while let Some(decoded) = piece.next_batch()? {
+            let raw = &decoded.rows.origin.as_ref().unwrap().chunk.raw;
+            found.extend((0..decoded.rows.len()).map(|row| raw.offset(row).unwrap()));
+        }
+    }
+    Ok(found)
 }
 
 #[test]

@@ -338,28 +338,10 @@ fn a_job_logs_in_by_itself_and_again() {
         runi_api::audience(known["authority"].as_str().unwrap())
     );
     assert_eq!(said["sub"], "account:acme/pipelines");
-    // Whoever follows a log goes on with a new token.
-    cluster.text(root, &["cluster", "drain", "one"]);
-    cluster.text(root, &["runs", "trigger", "notional-by-symbol"]);
-    std::thread::scope(|scope| {
-        let followed =
-            scope.spawn(|| run(true, &["runs", "logs", "notional-by-symbol", "--follow"]));
-        assert!(
-            cluster
-                .text(root, &["cluster", "auth", "tokens"])
-                .contains(said["jti"].as_str().unwrap())
-        );
-        cluster.text(
-            root,
-            &["cluster", "auth", "revoke", said["jti"].as_str().unwrap()],
-        );
-        cluster.text(root, &["cluster", "drain", "one", "--undo"]);
-        let (code, text) = followed.join().unwrap();
-        assert!(
-            code == 0 && text.contains("notional_by_symbol.csv"),
-            "{text}"
-        );
+    assert_log_outlives_token(&cluster, root, said["jti"].as_str().unwrap(), |args| {
+        run(true, args)
     });
+
     let narrow = home.path().join("narrow.json");
     assert_eq!(
         run(
@@ -394,6 +376,32 @@ fn a_job_logs_in_by_itself_and_again() {
     );
     assert_eq!(run(true, &["runs", "ps"]).0, 4);
     assert_eq!(with_narrow(), Some(4));
+}
+
+fn assert_log_outlives_token(
+    cluster: &Cluster,
+    root: &std::path::Path,
+    token_id: &str,
+    job: impl Fn(&[&str]) -> (i32, String) + Sync,
+) {
+    // Whoever follows a log goes on with a new token.
+    cluster.text(root, &["cluster", "drain", "one"]);
+    cluster.text(root, &["runs", "trigger", "notional-by-symbol"]);
+    std::thread::scope(|scope| {
+        let followed = scope.spawn(|| job(&["runs", "logs", "notional-by-symbol", "--follow"]));
+        assert!(
+            cluster
+                .text(root, &["cluster", "auth", "tokens"])
+                .contains(token_id)
+        );
+        cluster.text(root, &["cluster", "auth", "revoke", token_id]);
+        cluster.text(root, &["cluster", "drain", "one", "--undo"]);
+        let (code, text) = followed.join().unwrap();
+        assert!(
+            code == 0 && text.contains("notional_by_symbol.csv"),
+            "{text}"
+        );
+    });
 }
 
 #[test]

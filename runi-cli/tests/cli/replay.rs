@@ -103,7 +103,7 @@ fn mended_records_arrive_once_with_their_hidden_cells() {
     space
         .runi(&replay)
         .exits(1)
-        .stderr_has(&["1 record that earlier replays"]);
+        .stderr_has(&["1 record already replayed"]);
     space.replace("contracts/order.contract", "max=100", "max=1000");
     space.runi(&["replay", "load", "--unchanged"]).exits(1);
     space.runi(&["replay", "load", "--unchanged"]).exits(1);

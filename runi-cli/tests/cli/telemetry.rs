@@ -325,7 +325,7 @@ fn counters_go_on_after_a_damaged_file() {
         assert!(
             space
                 .text("runi.prom")
-                .contains(&format!("state=\"succeeded\"}} {runs}\n")),
+                .contains(&format!("state=\"succeeded\"}} {runs}.0\n")),
             "{}",
             space.text("runi.prom")
         );

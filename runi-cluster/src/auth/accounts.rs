@@ -55,7 +55,7 @@ impl Auth {
         signing_key: String,
         by: &str,
     ) -> Result<(AccountRecord, String), Status> {
-        let key = ACCOUNTS.key(&name);
+        let key = ACCOUNTS.key(name);
         let known = key.get(&self.barn)?;
         let (known, revision) =
             known.map_or((None, 0), |(known, revision)| (Some(known), revision));
@@ -105,7 +105,7 @@ impl Auth {
     ) -> Result<Option<String>, BarnError> {
         let stored = StoredToken::new(name, signing_key);
         let (transaction, token) = self.with_token(
-            transaction.try_put(&ACCOUNTS.key(&name), account)?,
+            transaction.try_put(&ACCOUNTS.key(name), account)?,
             &stored,
             SystemTime::now() + valid,
         )?;
@@ -128,7 +128,7 @@ impl Auth {
 
     /// The current identity of an account. `None` if it was removed or blocked.
     pub(crate) fn caller(&self, name: &str) -> Result<Option<Caller>, BarnError> {
-        let account = ACCOUNTS.get(&self.barn, &name)?;
+        let account = ACCOUNTS.get(&self.barn, name)?;
         let Some((account, _)) = account.filter(|(account, _)| !account.is_blocked) else {
             return Ok(None);
         };
@@ -173,8 +173,7 @@ impl Auth {
         let mut removed = self.stored_accounts()?;
         removed.retain(|(name, account)| is_removed(name, account));
         for (name, _) in &removed {
-            removal =
-                (self.account_cleanup)(&self.barn, removal, name)?.remove(ACCOUNTS.key(&name));
+            removal = (self.account_cleanup)(&self.barn, removal, name)?.remove(ACCOUNTS.key(name));
         }
         self.without_tokens(removal, |token| {
             removed.iter().any(|(name, _)| *name == token.account)
@@ -189,7 +188,7 @@ impl Auth {
         forget: bool,
         by: &str,
     ) -> Result<Option<api::Account>, BarnError> {
-        let key = ACCOUNTS.key(&name);
+        let key = ACCOUNTS.key(name);
         let Some((account, _)) = key.get(&self.barn)? else {
             return Ok(None);
         };

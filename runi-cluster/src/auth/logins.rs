@@ -28,7 +28,7 @@ const JWKS_RETRY_DELAY: Duration = Duration::from_secs(10);
 pub(crate) type ProviderKeys = Mutex<BTreeMap<String, (Instant, Option<JwkSet>)>>;
 
 fn key(issuer: &str) -> Key<api::Provider, Protobuf> {
-    PROVIDERS.key(&issuer)
+    PROVIDERS.key(issuer)
 }
 
 impl Auth {
@@ -56,7 +56,7 @@ impl Auth {
         let transaction = self.without_accounts(Transaction::default(), |_, account| {
             account.provider == provider.issuer && !account.is_blocked
         });
-        let transaction = transaction?.put(&key(&provider.issuer), &provider);
+        let transaction = transaction?.put(&key(&provider.issuer), provider);
         let action = format!("trusts the identity provider `{}`", provider.issuer);
         self.barn.commit(record(transaction, by, action)?).await?;
         self.remove_late_logins(&provider.issuer)

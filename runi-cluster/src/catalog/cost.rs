@@ -223,9 +223,9 @@ pub(crate) fn charge(
     let transaction = transaction
         .require(&used_key, used_revision)
         .try_put(&used_key, &used)?;
-    Ok(transaction
+    transaction
         .require(&spent_key, spent_revision)
-        .try_put(&spent_key, &spent)?)
+        .try_put(&spent_key, &spent)
 }
 
 fn spent_table(day: &str, herd: &str) -> Table<UsageAmounts> {

@@ -87,7 +87,7 @@ pub(crate) fn record_outputs(
             .map(|output| (output.path, output.digest, batch.clone())),
     );
     all.drain(..all.len().saturating_sub(KNOWN_OUTPUTS));
-    Ok(transaction.try_put(&key, &all)?)
+    transaction.try_put(&key, &all)
 }
 
 /// The latest outputs of a scenario's upstream scenarios, oldest first.

@@ -69,7 +69,7 @@ pub(crate) fn record_run(
     run: &RunSummary,
     last: Option<TableRow<RunSummary, Protobuf>>,
 ) -> Result<Transaction, BarnError> {
-    let (table, result) = (history_table(track), RESULTS.key(&track));
+    let (table, result) = (history_table(track), RESULTS.key(track));
     // Runs that end at the same time remove the same one, so there may be several too many.
     for old in table
         .rows_before(barn, "", KEPT_RUNS + 10)?
@@ -84,10 +84,10 @@ pub(crate) fn record_run(
     let is_result = matches!(run.state(), State::Succeeded | State::Failed)
         || run.reason.contains(UPSTREAM_PHRASE);
     if is_result && !run.job().is_some() && !is_idle(run, last)? {
-        transaction = transaction.put(&result, &run);
+        transaction = transaction.put(&result, run);
     }
 
-    Ok(transaction.put(&table.key(&run.id), &run))
+    Ok(transaction.put(&table.key(&run.id), run))
 }
 
 /// Whether a run has found nothing new after the `last` result, a success. It must not hide the
@@ -210,7 +210,7 @@ pub(crate) fn runs(
     {
         let table = history_table(&track);
 
-        for entry in table.rows_before(barn, &before, limit)? {
+        for entry in table.rows_before(barn, before, limit)? {
             newest.insert(entry.id().to_owned(), entry);
             if newest.len() > limit {
                 newest.pop_first();

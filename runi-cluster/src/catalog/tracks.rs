@@ -99,7 +99,7 @@ fn is_idle_after_move(barn: &Barn, path: &str, run: &RunSummary) -> Result<bool,
     if run.state() != State::Succeeded || run.rows_read > 0 {
         return Ok(false);
     }
-    let result = RESULTS.key(&path);
+    let result = RESULTS.key(path);
     let shared = result.row(barn)?.map_or(0, |entry| entry.revision);
     Ok(RESULTS
         .with_prefix(&moved_prefix(path))

@@ -64,7 +64,7 @@ pub(crate) enum ApprovalStatus {
 }
 
 fn key(id: &str) -> Key<ProposalRecord> {
-    PROPOSALS.key(&id)
+    PROPOSALS.key(id)
 }
 
 /// Those who have approved for any herd.

@@ -249,9 +249,7 @@ impl ArtifactStore {
     }
 
     pub(crate) fn find(&self, digest: &str) -> Result<Option<StoredArtifact>, BarnError> {
-        Ok(ARTIFACTS
-            .get(&self.barn, &digest)?
-            .map(|(stored, _)| stored))
+        Ok(ARTIFACTS.get(&self.barn, digest)?.map(|(stored, _)| stored))
     }
 
     /// The archive of an artifact.

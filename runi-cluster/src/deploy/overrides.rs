@@ -352,7 +352,7 @@ fn explained(error: ContentsError) -> Status {
             let first = errors.first().map(|first| {
                 format!(
                     ": `{}`: {} ({})",
-                    first.place.path, first.message, first.code
+                    first.span.path, first.message, first.code
                 )
             });
             Status::failed_precondition(format!(

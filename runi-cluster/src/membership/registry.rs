@@ -298,7 +298,7 @@ impl NodeRegistry {
 
     /// Drains a node, or makes it schedulable again.
     pub(crate) async fn drain(&self, name: &str, is_drained: bool, by: &str) -> Result<(), Status> {
-        let key = NODES.key(&name);
+        let key = NODES.key(name);
         let (node, revision) = self.known_node(name)?;
         let node = NodeRecord { is_drained, ..node };
 
@@ -332,7 +332,7 @@ impl NodeRegistry {
             return false;
         };
         NODES
-            .get(&self.barn, &name)
+            .get(&self.barn, name)
             .is_ok_and(|known| known.is_some_and(|(known, _)| known.serial == owner.serial))
     }
 
@@ -342,7 +342,7 @@ impl NodeRegistry {
         agent: &str,
         offered: Vec<String>,
     ) -> Result<Vec<String>, BarnError> {
-        let known = NODES.get(&self.barn, &agent)?;
+        let known = NODES.get(&self.barn, agent)?;
         let allowed = known.map(|(known, _)| known.herds).unwrap_or_default();
         let is_offered = |herd: &String| {
             offered
@@ -358,7 +358,7 @@ impl NodeRegistry {
 
     /// A new certificate for an agent.
     pub(crate) fn renew(&self, agent: &str) -> Result<Certificate, Status> {
-        let known = NODES.get(&self.barn, &agent)?;
+        let known = NODES.get(&self.barn, agent)?;
         let (known, _) = known.ok_or_else(|| Status::permission_denied("the node was removed"))?;
         Ok(self
             .authority

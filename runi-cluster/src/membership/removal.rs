@@ -14,7 +14,7 @@ const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 impl NodeRegistry {
     pub(crate) fn known_node(&self, name: &str) -> Result<(NodeRecord, u64), Status> {
         NODES
-            .get(&self.barn, &name)?
+            .get(&self.barn, name)?
             .ok_or_else(|| Status::not_found(format!("the cluster has no node `{name}`")))
     }
 
@@ -64,7 +64,7 @@ impl NodeRegistry {
             }
             self.barn.remove(id).await?;
         }
-        let removal = Transaction::default().remove(NODES.key(&name));
+        let removal = Transaction::default().remove(NODES.key(name));
         self.barn
             .commit(record(removal, by, format!("removed the node `{name}`"))?)
             .await?;

@@ -95,7 +95,7 @@ pub(crate) fn replay(barn: &Barn, round: &str, run: &str) -> Result<Option<Decis
             ..
         },
         _,
-    )) = ROUNDS.get(barn, &round)?
+    )) = ROUNDS.get(barn, round)?
     else {
         return Ok(None);
     };

@@ -68,7 +68,7 @@ pub(crate) fn has_ended(run: &Run) -> bool {
 /// which counts it.
 pub(crate) fn put_run(transaction: Transaction, run: &Run) -> Transaction {
     let queue = QUEUE.key(&run.id);
-    let transaction = transaction.put(&RUNS.key(&run.id), &run);
+    let transaction = transaction.put(&RUNS.key(&run.id), run);
     match has_ended(run) {
         false => transaction.put(&queue, &()),
         // Schedules continue as if there had been no job.

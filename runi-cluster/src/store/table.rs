@@ -185,6 +185,9 @@ impl<T, E: Decode<T>> Table<T, E> {
     }
 }
 
+/// A row and the expiry time of its lease.
+type LeasedRow<T, E> = (TableRow<T, E>, SystemTime);
+
 /// The key of one value with the type `T` and the encoding `E`.
 pub(crate) struct Key<T, E = Json> {
     path: Cow<'static, str>,
@@ -210,10 +213,7 @@ impl<T, E> Key<T, E> {
     }
 
     /// Reads a leased row and its expiry time. Returns `None` as soon as the lease has expired.
-    pub(crate) fn leased_row(
-        &self,
-        barn: &Barn,
-    ) -> Result<Option<(TableRow<T, E>, SystemTime)>, BarnError> {
+    pub(crate) fn leased_row(&self, barn: &Barn) -> Result<Option<LeasedRow<T, E>>, BarnError> {
         Ok(barn
             .get_leased(&self.path)?
             .map(|(entry, until)| (TableRow::new(entry, self.id_start), until)))

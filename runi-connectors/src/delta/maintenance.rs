@@ -1,6 +1,6 @@
 //! Looks after a table: lists its versions, combines small files, deletes old ones, and goes back to an earlier version.
 
-use super::commit::{CommitError, CommitPurpose, DeltaChange};
+use super::commit::{CommitPurpose, DeltaChange};
 use super::compact::groups;
 use super::connector::DeltaCommit;
 use super::log::{io_error, load, message};

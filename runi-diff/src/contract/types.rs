@@ -67,6 +67,7 @@ fn report<'c, 'a>(
         .columns([location.column])
 }
 
+#[expect(clippy::too_many_lines, reason = "one match arm per pair of types")]
 pub(super) fn compare(
     cx: &mut ContractComparison<'_>,
     location: &TypeLocation<'_>,

@@ -31,6 +31,7 @@ impl TranslationScope<'_> {
         )
     }
 
+    #[expect(clippy::too_many_lines, reason = "one match arm per function")]
     pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> EmitResult<String> {
         let rejected = || unsupported_call(name, args);
         let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
@@ -329,6 +330,7 @@ impl TranslationScope<'_> {
         }))
     }
 
+    #[expect(clippy::too_many_lines, reason = "one match arm per function")]
     pub(super) fn aggregate(&self, call: &AggregateCall, ty: &DataType) -> EmitResult<String> {
         let name = call.name.as_str();
         let order = if call.order.is_empty() {

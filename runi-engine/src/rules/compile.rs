@@ -195,12 +195,8 @@ impl ContractRules {
             .required
             .or_else(|| primary_key.map(|key| key.on_fail))
         {
-            add(
-                "required",
-                format!("{name} is not null"),
-                on_fail,
-                ColumnCheck::Required,
-            );
+            let title = format!("{name} is not null");
+            add("required", title, on_fail, ColumnCheck::Required);
         }
         if let Some(allowed) = AllowedValues::of(&field.ty) {
             let title = match &field.ty {
@@ -212,12 +208,8 @@ impl ContractRules {
         if let Some(range) = &rules.range {
             let bounds =
                 ColumnBounds::parse(range, ty).map_err(|error| wrong(error.to_string()))?;
-            add(
-                "range",
-                range_title(name, range),
-                range.on_fail,
-                ColumnCheck::Range(bounds),
-            );
+            let title = range_title(name, range);
+            add("range", title, range.on_fail, ColumnCheck::Range(bounds));
         }
         if let Some(range) = &rules.length {
             text_only("a length")?;

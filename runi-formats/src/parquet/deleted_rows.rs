@@ -46,7 +46,7 @@ impl DeletedRows {
     }
 
     /// Adds the rows to the digest of their file.
-    pub fn hash(&self, hasher: &mut blake3::Hasher) {
+    pub fn update_digest(&self, hasher: &mut blake3::Hasher) {
         hasher.update(&self.0.iter().flat_map(u64::to_le_bytes).collect::<Vec<_>>());
     }
 }

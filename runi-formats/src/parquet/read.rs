@@ -217,7 +217,8 @@ impl ParquetFile {
         )?;
         if self.deleted.count() > 0 {
             let mut hasher = blake3::Hasher::new();
-            self.deleted.hash(hasher.update(input.digest.as_bytes()));
+            self.deleted
+                .update_digest(hasher.update(input.digest.as_bytes()));
             input.digest = digest(hasher.finalize());
         }
         Ok(input)

@@ -90,11 +90,11 @@ fn every_example_is_correct() {
         } else if fence.language == "lost" {
             assert_eq!(std::mem::take(&mut lost), fence.text);
         } else if let Some(name) = fence.about.strip_prefix("export=") {
-            let format = export::Format::ALL
+            let format = export::ExportFormat::ALL
                 .iter()
                 .find(|format| format.name() == name)
                 .unwrap_or_else(|| panic!("no format {name}"));
-            let exported = export(*format, &contracts, &export::Options::default()).unwrap();
+            let exported = export(*format, &contracts, &export::ExportOptions::default()).unwrap();
             let text: String = exported
                 .files
                 .iter()

@@ -444,7 +444,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             self.require(kind, location.path, endpoint.span.clone());
         }
         if !endpoint.previous {
-            self.require_key(&endpoint);
+            self.require_key(endpoint);
         }
     }
 
@@ -480,7 +480,7 @@ fn source_contract(
             .iter()
             .any(|arg| is_misspelled(arg, "contract"))
     {
-        ctx.emit(contracts::source_without_contract(span.clone(), &name));
+        ctx.emit(contracts::source_without_contract(span.clone(), name));
     }
     let entry = contract
         .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.span(contract.range)));
@@ -491,7 +491,7 @@ fn source_contract(
 fn source_columns(entry: &ContractEntry, name: &str, span: &DiagnosticSpan) -> Vec<TracedColumn> {
     let mut cols = sources::columns(entry, name);
     for col in &mut cols {
-        col.add_stage(&span, |column| {
+        col.add_stage(span, |column| {
             (
                 format!("read as `{name}.{column}`"),
                 format!("{name}.{column}"),

@@ -557,9 +557,9 @@ fn add_quarantined_rows(
     };
     // A source has checked the same rules before.
     if input.is_some_and(is_source_of) {
-        checker.quarantined.merge(&rows)
+        checker.quarantined.merge(rows)
     } else {
-        checker.quarantine(&rows)
+        checker.quarantine(rows)
     }
 }
 
@@ -574,10 +574,10 @@ fn record_exposure(
     sink.rows = SinkRows {
         held: cells.held,
         classification: entry.and_then(|entry| entry.binding.contract.classification),
-        ..SinkRows::new(&rows, rows.sources.clone())
+        ..SinkRows::new(rows, rows.sources.clone())
     };
     sink.choices = rows.clone();
-    (sink.masked, sink.forms) = forms(&cols, entry);
+    (sink.masked, sink.forms) = forms(cols, entry);
     let decided = cols.iter().filter(|col| !col.presence().is_empty());
     sink.decided = decided.map(|col| col.column.name.clone()).collect();
     (sink.shown, sink.presences) = (cells.columns, cells.presences);

@@ -292,7 +292,7 @@ impl ExportTarget<'_> {
             directory(&manifest.features, ".dsl")?,
             names.file
         );
-        let mut files = ExportFiles::from([(feature_path, feature(&names, &copies, &steps))]);
+        let mut files = ExportFiles::from([(feature_path, feature(names, copies, steps))]);
 
         let mut shared = ExportFiles::new();
         for (path, text) in self.inferred.into_iter().flatten() {
@@ -421,8 +421,7 @@ fn caveats(
         .environments
         .values()
         .filter(|other| other.name != origin.environment().name);
-    for Environment { name, .. } in others.filter(|other| !settings(other, &copies, "").is_empty())
-    {
+    for Environment { name, .. } in others.filter(|other| !settings(other, copies, "").is_empty()) {
         notes.push(ReplyNote::Warning(format!(
             "`[env.{name}]` has other locations for these tables, which the new scenario does not get"
         )));

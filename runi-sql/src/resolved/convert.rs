@@ -261,6 +261,10 @@ impl ResolveScope<'_> {
             .collect()
     }
 
+    #[expect(
+        clippy::too_many_lines,
+        reason = "one match arm per kind of expression"
+    )]
     fn scalar(&self, expr: &Expr) -> ResolveResult<Scalar> {
         if matches!(expr, Expr::GroupingSet(_)) {
             return Err(Unsupported::new("`rollup`, `cube` or `grouping sets`"));

@@ -374,7 +374,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 .iter()
                 .filter(|part| part.len() > 2 && tokens.is_one(part.end - 2));
             keys.extend(
-                first.filter_map(|part| self.partition(&(part.start..part.end - 2), &passed)),
+                first.filter_map(|part| self.partition(&(part.start..part.end - 2), passed)),
             );
         }
 

@@ -444,7 +444,7 @@ impl<'a> SiteFinder<'a> {
             let known = known.with_values_in(|name| {
                 !protects
                     && reads.iter().any(|(read, _)| read == name)
-                    && ignores_null(typer, rows, &within, name)
+                    && ignores_null(typer, rows, within, name)
             });
             let known = changes_value(typer, input, rows, body)
                 .filter(|_| !protects)

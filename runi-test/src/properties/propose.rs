@@ -261,7 +261,7 @@ fn minimize(
     let reaches_all = |tables: &[TestTable]| {
         search
             .reached(tables)
-            .is_some_and(|reached| reached.is_superset(&wanted))
+            .is_some_and(|reached| reached.is_superset(wanted))
             && (sinks.is_empty() || search.written(tables).is_superset(&sinks))
             && tangled.is_none_or(|most| search.tangled(tables).is_some_and(|rows| rows <= most))
     };

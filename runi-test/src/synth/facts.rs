@@ -105,6 +105,10 @@ struct ConstraintFinder<'a> {
 
 impl ConstraintFinder<'_> {
     /// `holds` is the result that the expression should have.
+    #[expect(
+        clippy::too_many_lines,
+        reason = "one match arm per kind of expression"
+    )]
     fn visit(&mut self, expr: &Expr, holds: bool, optional: bool) {
         if holds && let Some(fact) = self.mend(expr) {
             self.found.push(vec![fact]);

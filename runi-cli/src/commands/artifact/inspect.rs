@@ -1,12 +1,12 @@
 //! `runi artifact inspect`: shows what is in an artifact, or compares two.
 
 use crate::artifact::{given_or_current, in_directory, name};
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::comparison::today;
 use crate::error::{CommandError, Exit};
 use crate::render::diff::{summary, to_text};
 use crate::render::text::{bytes, table};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_diff::git::CodeOwners;
@@ -41,7 +41,7 @@ pub(crate) struct InspectArgs {
 
 pub(super) fn exec(
     args: &InspectArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
@@ -55,7 +55,7 @@ pub(super) fn exec(
                 shell.print(&to_text(&diff, shell.colors_stdout(), global.verbose > 0))
             }
         }
-        shell.status(Tone::Note, "Compared", &summary(&diff));
+        shell.status(StatusTone::Note, "Compared", &summary(&diff));
 
         if !diff.differs() && !artifact.runs_like(&other) {
             shell.warn("other files or compiled scenarios differ; another version of Runi may have built one of them");

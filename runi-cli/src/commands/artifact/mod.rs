@@ -10,7 +10,7 @@ mod secure;
 pub(super) mod sign;
 mod verify;
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use clap::Subcommand;
@@ -40,7 +40,7 @@ pub(crate) enum ArtifactCommand {
 }
 
 impl ArtifactCommand {
-    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(super) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::Sign(args) => sign::exec(args, global, shell),
             Self::Pull(args) => pull::exec(args, global, shell),

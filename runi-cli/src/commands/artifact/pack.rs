@@ -1,10 +1,10 @@
 //! `runi artifact pack`: writes an artifact with its signatures to one file.
 
 use crate::artifact::{given_or_current, name};
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::render::text::bytes;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_model::name::slug;
 use runi_sbom::{ArtifactError, ArtifactReference};
@@ -26,7 +26,11 @@ pub(crate) struct PackArgs {
     pub out: Option<PathBuf>,
 }
 
-pub(super) fn exec(args: &PackArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &PackArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
     let version = artifact
         .version()
@@ -39,7 +43,7 @@ pub(super) fn exec(args: &PackArgs, global: &Global, shell: &Shell) -> Result<Ex
     let packed = artifact.pack()?;
     runi_state::write_file(&path, &packed).map_err(ArtifactError::io("write", &path))?;
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Packed",
         &format!(
             "{} in `{}` ({})",

@@ -1,9 +1,9 @@
 //! `runi artifact pull`: copies an artifact from a registry.
 
 use crate::artifact::{describe, in_directory, name};
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_model::name::slug;
 use runi_sbom::{Artifact, ArtifactError, ArtifactLocation, ArtifactReference, OciLayout};
@@ -29,7 +29,11 @@ pub(crate) struct PullArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &PullArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &PullArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let reference = in_directory(&args.artifact, global);
     let out = match (&args.out, &reference.location) {
         (Some(out), _) => global.directory().join(out),
@@ -59,7 +63,7 @@ pub(super) fn exec(args: &PullArgs, global: &Global, shell: &Shell) -> Result<Ex
 
     let word = if is_new { "Pulled" } else { "Unchanged" };
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         word,
         &format!("{} in `{}`", name(&artifact), out.display()),
     );

@@ -1,7 +1,7 @@
 //! `runi artifact sbom`: the bill of materials of an artifact.
 
 use crate::artifact::given_or_current;
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use clap::{Args, Subcommand, ValueEnum};
@@ -36,7 +36,7 @@ pub(crate) enum SbomFormat {
 }
 
 impl SbomCommand {
-    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(super) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         let Self::Export(args) = self;
         let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
         let layer = match args.format {

@@ -1,10 +1,10 @@
 //! `runi artifact search`: finds artifacts in a registry by name, contract, field or owner.
 
 use crate::artifact::settings;
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::table;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_model::contract::Contract;
 use runi_sbom::{ArtifactLocation, PublishedWorkspace};
@@ -31,7 +31,7 @@ pub(crate) struct SearchArgs {
 }
 
 #[derive(Serialize)]
-struct Found {
+struct ContractMatch {
     artifact: String,
     version: Option<String>,
     contract: String,
@@ -43,7 +43,7 @@ struct Found {
 
 pub(super) fn exec(
     args: &SearchArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (registry, base) = match &args.registry {
@@ -70,7 +70,7 @@ pub(super) fn exec(
                     .filter_map(|contract| matching(&listed, contract, &args.text)),
             ),
             Err(error) => {
-                shell.status(Tone::Warn, "Skipped", &error.to_string());
+                shell.status(StatusTone::Warn, "Skipped", &error.to_string());
                 failed = Some(error);
             }
         }
@@ -88,7 +88,7 @@ pub(super) fn exec(
         return Ok(Exit::Ok);
     }
 
-    let row = |found: &Found| {
+    let row = |found: &ContractMatch| {
         let text = |value: &Option<String>| value.clone().unwrap_or_default();
         vec![
             found.artifact.clone(),
@@ -111,7 +111,11 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-fn matching(artifact: &PublishedWorkspace, contract: &Contract, text: &str) -> Option<Found> {
+fn matching(
+    artifact: &PublishedWorkspace,
+    contract: &Contract,
+    text: &str,
+) -> Option<ContractMatch> {
     let text = text.to_lowercase();
     let has_text = |name: &str| name.to_lowercase().contains(&text);
     let owner = contract.owner.as_ref().map(|owner| owner.name.clone());
@@ -125,7 +129,7 @@ fn matching(artifact: &PublishedWorkspace, contract: &Contract, text: &str) -> O
         || has_text(&contract.name)
         || owner.as_deref().is_some_and(has_text)
         || !fields.is_empty();
-    is_found.then(|| Found {
+    is_found.then(|| ContractMatch {
         artifact: artifact.name.clone(),
         version: artifact.version.clone(),
         contract: contract.name.clone(),

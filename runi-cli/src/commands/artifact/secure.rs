@@ -1,11 +1,11 @@
 //! `runi artifact secure`: looks for vulnerabilities, secrets and licences in an artifact.
 
 use crate::artifact::{given_or_current, name, settings};
-use crate::cli::{DiagnosticFormat, Global};
+use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::comparison::today;
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace::{count_problems, engine, exit_code, print_diagnostics};
 use clap::Args;
 use runi_lang::workspace::CheckReport;
@@ -46,7 +46,7 @@ pub(crate) struct SecureArgs {
 
 pub(super) fn exec(
     args: &SecureArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
@@ -63,7 +63,7 @@ pub(super) fn exec(
         let count =
             plural(advisories.count() as u64, "advisory").replace("advisorys", "advisories");
         shell.status(
-            Tone::Note,
+            StatusTone::Note,
             "Using",
             &format!("{count}, the newest of {newest} ({})", advisories.digest()),
         );
@@ -118,9 +118,9 @@ pub(super) fn exec(
     }
 
     let tone = if report.has_errors() {
-        Tone::Bad
+        StatusTone::Bad
     } else {
-        Tone::Good
+        StatusTone::Good
     };
     shell.status(
         tone,

@@ -2,12 +2,12 @@
 
 use crate::artifact::{self, in_directory, name};
 use crate::baseline;
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::commands::artifact::inspect::compare;
 use crate::error::{CommandError, Exit};
 use crate::keys;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_diff::git::CodeOwners;
@@ -43,7 +43,11 @@ pub(crate) struct SignArgs {
     pub key: Option<String>,
 }
 
-pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &SignArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     // A missing key should be known before the tests run.
     let (key_name, key) = keys::load(
         args.key.as_deref(),
@@ -79,9 +83,9 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
     if let Some(changes) = changes {
         artifact.attach(&changes.statement(&artifact)?, &key)?;
         let (tone, verdict) = if changes.denied {
-            (Tone::Warn, "a change is denied")
+            (StatusTone::Warn, "a change is denied")
         } else {
-            (Tone::Note, "no change is denied")
+            (StatusTone::Note, "no change is denied")
         };
         shell.status(
             tone,
@@ -103,7 +107,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
         );
     }
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Signed",
         &format!(
             "{} with the key `{key_name}`; {count} passed",
@@ -117,7 +121,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
 pub(crate) fn test_and_sign(
     artifact: &Artifact,
     key: &ArtifactSigner,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<u64, CommandError> {
     let results = crate::commands::test::test_artifact(artifact, global, shell)?;
@@ -129,7 +133,7 @@ pub(crate) fn test_and_sign(
             .iter()
             .for_each(|result| shell.print(&result.to_text()));
         shell.status(
-            Tone::Bad,
+            StatusTone::Bad,
             "Stopped",
             &format!(
                 "without a signature: {} failed",
@@ -154,7 +158,11 @@ pub(crate) fn test_and_sign(
 }
 
 /// Whoever signs vouches for the contents. So a trusted key must have done this before, or the own files must give the same artifact.
-fn require_known(artifact: &Artifact, global: &Global, shell: &Shell) -> Result<(), CommandError> {
+fn require_known(
+    artifact: &Artifact,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     let trust = artifact::trust(None, global)?.any_statement();
     let is_current = || match artifact::current(global, shell) {
         Err(error) if error.is_reported => Ok(false),
@@ -191,7 +199,7 @@ fn provenance() -> Provenance {
 fn published_before(
     artifact: &Artifact,
     trust: &TrustPolicy,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Option<Artifact>, CommandError> {
     let registry = artifact::settings(None, global)?

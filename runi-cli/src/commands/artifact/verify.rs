@@ -1,9 +1,9 @@
 //! `runi artifact verify`: compares an artifact and its signatures with the policy.
 
 use crate::artifact::{in_directory, name, trust, verify_here};
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_lang::workspace::manifest::SignaturePurpose;
@@ -41,7 +41,7 @@ pub(crate) struct VerifyArgs {
 
 pub(super) fn exec(
     args: &VerifyArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let file = global.directory().join(&args.artifact);
@@ -82,11 +82,11 @@ pub(super) fn exec(
     }
 
     if verification.passed() {
-        shell.status(Tone::Good, "Verified", &name(&artifact));
+        shell.status(StatusTone::Good, "Verified", &name(&artifact));
         return Ok(Exit::Ok);
     }
     shell.status(
-        Tone::Bad,
+        StatusTone::Bad,
         "Refused",
         &format!("{}; `runi explain E1103` says what to do", name(&artifact)),
     );
@@ -97,7 +97,7 @@ pub(super) fn exec(
 fn verify_file(
     file: &Path,
     args: &VerifyArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let bundle = args
@@ -138,7 +138,7 @@ fn verify_file(
                 text("run")
             );
             shell.status(
-                Tone::Good,
+                StatusTone::Good,
                 "Verified",
                 &format!("`{}`: {run}, signed by `{}`", args.artifact, signed.key),
             );

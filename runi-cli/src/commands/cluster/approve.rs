@@ -1,11 +1,11 @@
 //! `runi cluster approve`: lists the changes that wait for approvals, and approves one.
 
 use crate::cli::DataFormat;
-use crate::cluster::Cluster;
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::time;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::json;
 use runi_api::v1::{ApproveRequest, Demand, ListProposalsRequest, Proposal};
@@ -32,7 +32,7 @@ pub(crate) struct ApproveArgs {
 }
 
 pub(super) fn exec(args: &ApproveArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let cluster = Cluster::connect()?;
+    let cluster = ClusterSession::connect()?;
     let proposals = match &args.id {
         Some(id) => vec![cluster.call(async |client| {
             client
@@ -58,9 +58,9 @@ pub(super) fn exec(args: &ApproveArgs, shell: &Shell) -> Result<Exit, CommandErr
 
     match (&args.id, args.undo) {
         (None, _) => shell.note(&format!("waiting for approvals: {}", plural(proposals.len() as u64, "change"))),
-        (Some(_), true) => shell.status(Tone::Good, "Withdrew", "your approval"),
+        (Some(_), true) => shell.status(StatusTone::Good, "Withdrew", "your approval"),
         (Some(_), false) => shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Approved",
             "the change; once it has all approvals, a GitOps sync resumes automatically, and a manual command can be retried",
         ),

@@ -1,11 +1,11 @@
 //! `runi cluster audit`: who has changed what in the cluster, and what was refused.
 
 use crate::cli::DataFormat;
-use crate::cluster::Cluster;
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::time;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use runi_api::json;
@@ -38,7 +38,7 @@ pub(super) fn exec(args: &AuditArgs, shell: &Shell) -> Result<Exit, CommandError
         herd: args.herd.clone().unwrap_or_default(),
     };
     let report =
-        Cluster::connect()?.call(async |client| client.read_audit(request.clone()).await)?;
+        ClusterSession::connect()?.call(async |client| client.read_audit(request.clone()).await)?;
 
     match args.format {
         DataFormat::Json => shell.print_json(&json::value(&report))?,
@@ -50,7 +50,7 @@ pub(super) fn exec(args: &AuditArgs, shell: &Shell) -> Result<Exit, CommandError
 
     if report.damaged > 0 {
         shell.status(
-            Tone::Bad,
+            StatusTone::Bad,
             "Failed",
             &format!(
                 "to verify the log: somebody has changed {}",
@@ -61,7 +61,7 @@ pub(super) fn exec(args: &AuditArgs, shell: &Shell) -> Result<Exit, CommandError
     }
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Verified",
         &format!("the log; its last hash is {}", report.last_hash),
     );

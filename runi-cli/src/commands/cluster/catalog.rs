@@ -1,11 +1,11 @@
 //! `runi cluster catalog`: lists, describes and annotates the datasets that the scenarios of the cluster write.
 
 use crate::cli::values::key_value;
-use crate::cli::{DataFormat, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::json;
 use runi_api::v1::{
@@ -22,7 +22,7 @@ Examples:
   runi cluster catalog
   runi cluster catalog --herd finance --format json
   runi cluster catalog out/orders.parquet
-  runi cluster catalog out/orders.parquet --annotate 'known-issue=The shop has sent no orders for May 3.'")]
+  runi cluster catalog out/orders.parquet --annotate 'known-issue=No orders for May 3.'")]
 pub(crate) struct CatalogArgs {
     /// Location or ID of a dataset to describe in detail
     #[arg(value_name = "DATASET")]
@@ -43,10 +43,10 @@ const RUNS: u32 = 10;
 
 pub(super) fn exec(
     args: &CatalogArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let cluster = Cluster::connect()?;
+    let cluster = ClusterSession::connect()?;
     if let Some(name) = &args.dataset {
         let id = find(&cluster, name, args.herd.as_deref(), global)?;
         return match args.annotate.clone() {
@@ -69,9 +69,9 @@ pub(super) fn exec(
 }
 
 fn list(
-    cluster: &Cluster,
+    cluster: &ClusterSession,
     herd: Option<&str>,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<Vec<Dataset>, CommandError> {
     let mut request = ListDatasetsRequest {
         herd: herd.unwrap_or_default().to_owned(),
@@ -100,10 +100,10 @@ fn list(
 
 /// The id of the dataset with this place or id.
 fn find(
-    cluster: &Cluster,
+    cluster: &ClusterSession,
     name: &str,
     herd: Option<&str>,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<String, CommandError> {
     let datasets = list(cluster, herd, global)?;
     let found: Vec<&Dataset> = datasets
@@ -136,7 +136,7 @@ fn find(
 }
 
 fn describe(
-    cluster: &Cluster,
+    cluster: &ClusterSession,
     id: &str,
     format: DataFormat,
     shell: &Shell,
@@ -182,7 +182,7 @@ fn describe(
 }
 
 fn annotate(
-    cluster: &Cluster,
+    cluster: &ClusterSession,
     request: SetAnnotationRequest,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
@@ -193,10 +193,10 @@ fn annotate(
             name: request.name,
         };
         cluster.call(async |client| client.remove_annotation(request.clone()).await)?;
-        shell.status(Tone::Good, "Removed", &what);
+        shell.status(StatusTone::Good, "Removed", &what);
     } else {
         cluster.call(async |client| client.set_annotation(request.clone()).await)?;
-        shell.status(Tone::Good, "Stored", &what);
+        shell.status(StatusTone::Good, "Stored", &what);
     }
     Ok(Exit::Ok)
 }

@@ -1,13 +1,13 @@
 //! `runi cluster config`: gives a variable or a limit another value in the cluster, until a date.
 
-use crate::cli::{DataFormat, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::commands::cluster::gitops::WorkspaceArgs;
 use crate::commands::runs::trigger::target;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::time;
 use crate::render::text::table;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::{Args, Subcommand};
 use prost_types::Timestamp;
 use runi_api::json;
@@ -16,7 +16,7 @@ use runi_api::v1::{ListOverridesRequest, Override, RemoveOverrideRequest, SetOve
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
     /// Override a variable or a limit until a date
-    Set(SetArgs),
+    Set(OverrideSetArgs),
     /// List the overrides of an environment
     #[command(after_help = "Examples:\n  runi cluster config list --env prod")]
     List {
@@ -28,11 +28,11 @@ pub(crate) enum ConfigCommand {
     },
     /// Remove an override
     #[command(after_help = "Examples:\n  runi cluster config unset clean-orders.memory")]
-    Unset(NameArgs),
+    Unset(OverrideNameArgs),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct NameArgs {
+pub(crate) struct OverrideNameArgs {
     /// A variable from Runi.toml, SCENARIO.cpu or SCENARIO.memory
     #[arg(value_name = "NAME")]
     pub name: String,
@@ -47,9 +47,9 @@ The override applies to future runs. Use `runi runs trigger` to start one.
 Examples:
   runi cluster config set least 0.7 --until 2027-01-31 --env prod
   runi cluster config set clean-orders.memory 4GiB --until 2027-01-31T06:00:00Z --reason INC-47")]
-pub(crate) struct SetArgs {
+pub(crate) struct OverrideSetArgs {
     #[command(flatten)]
-    pub name: NameArgs,
+    pub name: OverrideNameArgs,
     /// New value of the variable, or a quantity such as 2 or 4GiB
     #[arg(value_name = "VALUE", allow_negative_numbers = true)]
     pub value: String,
@@ -76,7 +76,7 @@ pub(crate) fn end(text: &str) -> Result<Timestamp, &'static str> {
     })
 }
 
-impl NameArgs {
+impl OverrideNameArgs {
     /// The scenario, which is empty for a variable, and the name.
     fn parts(&self) -> (String, String) {
         let (scenario, name) = self.name.rsplit_once('.').unwrap_or(("", &self.name));
@@ -85,16 +85,16 @@ impl NameArgs {
 }
 
 impl ConfigCommand {
-    pub(crate) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-        let (Self::Set(SetArgs {
-            name: NameArgs { of, .. },
+    pub(crate) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
+        let (Self::Set(OverrideSetArgs {
+            name: OverrideNameArgs { of, .. },
             ..
         })
         | Self::List { of, .. }
-        | Self::Unset(NameArgs { of, .. })) = self;
+        | Self::Unset(OverrideNameArgs { of, .. })) = self;
 
         let (workspace, environment) = target(of.workspace.as_ref(), global)?;
-        let cluster = Cluster::connect()?;
+        let cluster = ClusterSession::connect()?;
 
         match self {
             Self::Set(args) => {
@@ -117,7 +117,7 @@ impl ConfigCommand {
                 let set =
                     cluster.call(async |client| client.set_override(request.clone()).await)?;
                 shell.status(
-                    Tone::Good,
+                    StatusTone::Good,
                     "Set",
                     &format!("{set}, for the next runs of `{}`", set.herds.join("`, `")),
                 );
@@ -164,7 +164,7 @@ impl ConfigCommand {
 
                 cluster.call(async |client| client.remove_override(request.clone()).await)?;
                 shell.status(
-                    Tone::Good,
+                    StatusTone::Good,
                     "Removed",
                     &format!(
                         "the override; the next runs get `{}` as the workspace declares it",

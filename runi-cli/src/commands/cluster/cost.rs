@@ -1,7 +1,7 @@
 //! `runi cluster cost`: shows what the runs of the cluster have used, and what this costs.
 
-use crate::cli::Global;
-use crate::cluster::Cluster;
+use crate::cli::GlobalArgs;
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render::cost::{money, to_focus, to_text};
 use crate::shell::Shell;
@@ -26,8 +26,8 @@ pub(crate) struct CostArgs {
     #[arg(long, value_name = "HERD")]
     herd: Option<String>,
     /// Level to group by
-    #[arg(long, value_enum, default_value_t = By::Scenario, value_name = "LEVEL")]
-    by: By,
+    #[arg(long, value_enum, default_value_t = CostGrouping::Scenario, value_name = "LEVEL")]
+    by: CostGrouping,
     /// First day (default: the first of the month)
     #[arg(long, value_name = "DATE", value_parser = day)]
     from: Option<String>,
@@ -35,19 +35,19 @@ pub(crate) struct CostArgs {
     #[arg(long, value_name = "DATE", value_parser = day)]
     until: Option<String>,
     /// Output format; `focus` is FOCUS 1.0 CSV with daily rows
-    #[arg(long, value_enum, default_value_t = Format::Human, value_name = "FORMAT")]
-    format: Format,
+    #[arg(long, value_enum, default_value_t = CostFormat::Human, value_name = "FORMAT")]
+    format: CostFormat,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum By {
+enum CostGrouping {
     Herd,
     Scenario,
     Dataset,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Format {
+enum CostFormat {
     Human,
     Json,
     Focus,
@@ -92,8 +92,12 @@ fn day(text: &str) -> Result<String, &'static str> {
 
 const SET_PRICES: &str = "an administrator sets them with `runi cluster cost set-prices --currency EUR --cpu 0.04 --memory 0.005`";
 
-pub(super) fn exec(args: &CostArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let cluster = Cluster::connect()?;
+pub(super) fn exec(
+    args: &CostArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let cluster = ClusterSession::connect()?;
     if let Some(CostCommand::SetPrices(PricesArgs {
         currency,
         cpu,
@@ -122,9 +126,9 @@ pub(super) fn exec(args: &CostArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
 
     let by = match args.by {
-        By::Herd => Level::Herd,
-        By::Scenario => Level::Scenario,
-        By::Dataset => Level::Dataset,
+        CostGrouping::Herd => Level::Herd,
+        CostGrouping::Scenario => Level::Scenario,
+        CostGrouping::Dataset => Level::Dataset,
     };
     let request = GetCostRequest {
         herd: args.herd.clone().unwrap_or_default(),
@@ -132,20 +136,20 @@ pub(super) fn exec(args: &CostArgs, global: &Global, shell: &Shell) -> Result<Ex
         from: args.from.clone().unwrap_or_default(),
         to: args.until.clone().unwrap_or_default(),
         by: by.into(),
-        daily: args.format == Format::Focus,
+        daily: args.format == CostFormat::Focus,
     };
 
     let report = cluster.call(async |client| client.get_cost(request.clone()).await)?;
     match args.format {
-        Format::Json => shell.print_json(&json::value(&report))?,
-        Format::Focus if report.currency.is_empty() => {
+        CostFormat::Json => shell.print_json(&json::value(&report))?,
+        CostFormat::Focus if report.currency.is_empty() => {
             return Err(CommandError::problems(
                 "FOCUS needs a currency, and the cluster has no prices",
             )
             .hint(SET_PRICES));
         }
-        Format::Focus => shell.print_file(&to_focus(&report)),
-        Format::Human => print(&report, by, shell),
+        CostFormat::Focus => shell.print_file(&to_focus(&report)),
+        CostFormat::Human => print(&report, by, shell),
     }
     Ok(Exit::Ok)
 }

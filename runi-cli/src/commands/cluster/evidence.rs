@@ -1,12 +1,12 @@
 //! `runi cluster evidence`: exports what the cluster has recorded, by the controls of a framework.
 
-use crate::cluster::Cluster;
+use crate::cluster::ClusterSession;
 use crate::commands::cluster::config::{end, start};
 use crate::comparison::now;
 use crate::error::{CommandError, Exit};
-use crate::render::evidence::{Framework, Report, oscal};
+use crate::render::evidence::{ComplianceFramework, EvidenceReport, oscal};
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use prost_types::Timestamp;
@@ -28,7 +28,7 @@ Examples:
 pub(crate) struct EvidenceArgs {
     /// Compliance framework to map the evidence to
     #[arg(long, value_enum, value_name = "NAME")]
-    pub framework: Framework,
+    pub framework: ComplianceFramework,
     /// Start of the period: a UTC date or a timestamp (default: 90 days before the end)
     #[arg(long, value_name = "DATE", value_parser = start)]
     pub from: Option<Timestamp>,
@@ -74,9 +74,9 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
         personal_data,
     };
 
-    let evidence =
-        Cluster::connect()?.call(async |client| client.collect_evidence(request.clone()).await)?;
-    let report = Report::new(args.framework, &request, evidence);
+    let evidence = ClusterSession::connect()?
+        .call(async |client| client.collect_evidence(request.clone()).await)?;
+    let report = EvidenceReport::new(args.framework, &request, evidence);
     match args.format {
         EvidenceFormat::Human => shell.print(&report.to_text()),
         EvidenceFormat::Json => shell.print_json(&report)?,
@@ -85,7 +85,7 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
 
     if report.damaged > 0 {
         shell.status(
-            Tone::Bad,
+            StatusTone::Bad,
             "Failed",
             &format!(
                 "to verify the audit log: somebody has changed {}",
@@ -96,7 +96,7 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
     }
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Exported",
         &format!(
             "evidence for {}",

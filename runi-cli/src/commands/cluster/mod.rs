@@ -13,7 +13,7 @@ pub(crate) mod nodes;
 mod rollback;
 mod secret;
 
-use crate::cli::{FormatArgs, Global};
+use crate::cli::{FormatArgs, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::node;
 use crate::shell::Shell;
@@ -33,7 +33,7 @@ pub(crate) enum ClusterCommand {
     /// Stop scheduling runs on a node
     Drain(nodes::DrainArgs),
     /// Remove a node
-    Remove(nodes::RemoveArgs),
+    Remove(nodes::NodeRemoveArgs),
     /// Back up the cluster state to a file
     Backup(nodes::BackupArgs),
     /// Restore a backup, from which `runi up` bootstraps a new cluster
@@ -67,7 +67,7 @@ pub(crate) enum ClusterCommand {
 }
 
 impl ClusterCommand {
-    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(super) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::Status(args) => nodes::status(args, shell),
             Self::JoinToken(args) => nodes::join_token(args, shell),

@@ -1,11 +1,11 @@
 //! The `runi cluster` subcommands that manage nodes and backups.
 
-use crate::cli::{DataFormat, FormatArgs, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DataFormat, FormatArgs, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::commands::cluster::agent::{StateArgs, parse_join_token};
 use crate::error::{CommandError, Exit};
 use crate::render::text::{bytes, table};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::JoinToken;
 use runi_api::v1::{
@@ -101,7 +101,7 @@ run `runi cluster join-token --revoke`.
 
 Examples:
   runi cluster remove node-3")]
-pub(crate) struct RemoveArgs {
+pub(crate) struct NodeRemoveArgs {
     /// Node name
     #[arg(value_name = "NAME")]
     pub name: String,
@@ -127,8 +127,8 @@ pub(crate) struct DrainArgs {
 }
 
 pub(super) fn status(args: &FormatArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let status =
-        Cluster::connect()?.call(async |client| client.get_status(GetStatusRequest {}).await)?;
+    let status = ClusterSession::connect()?
+        .call(async |client| client.get_status(GetStatusRequest {}).await)?;
     if args.format == DataFormat::Json {
         return shell
             .print_json(&runi_api::json::value(&status))
@@ -175,10 +175,10 @@ pub(super) fn status(args: &FormatArgs, shell: &Shell) -> Result<Exit, CommandEr
 
 pub(super) fn join_token(args: &JoinTokenArgs, shell: &Shell) -> Result<Exit, CommandError> {
     if args.revoke {
-        Cluster::connect()?
+        ClusterSession::connect()?
             .call(async |client| client.revoke_join_tokens(RevokeJoinTokensRequest {}).await)?;
         shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Revoked",
             "all join tokens; `runi cluster status` lists the nodes that already joined",
         );
@@ -190,7 +190,7 @@ pub(super) fn join_token(args: &JoinTokenArgs, shell: &Shell) -> Result<Exit, Co
         herds: args.herds.clone(),
     };
     shell.print(
-        &Cluster::connect()?
+        &ClusterSession::connect()?
             .call(async |client| client.create_join_token(request.clone()).await)?
             .token,
     );
@@ -198,7 +198,7 @@ pub(super) fn join_token(args: &JoinTokenArgs, shell: &Shell) -> Result<Exit, Co
 }
 
 pub(super) fn drain(args: &DrainArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let cluster = Cluster::connect()?;
+    let cluster = ClusterSession::connect()?;
     let request = DrainNodeRequest {
         name: args.name.clone(),
         undo: args.undo,
@@ -223,31 +223,31 @@ pub(super) fn drain(args: &DrainArgs, shell: &Shell) -> Result<Exit, CommandErro
         ("Drained", "no more runs")
     };
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         word,
         &format!("`{}`; it starts {effect}", args.name),
     );
     Ok(Exit::Ok)
 }
 
-pub(super) fn remove(args: &RemoveArgs, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn remove(args: &NodeRemoveArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let request = RemoveNodeRequest {
         name: args.name.clone(),
     };
-    Cluster::connect()?.call(async |client| client.remove_node(request.clone()).await)?;
-    shell.status(Tone::Good, "Removed", &format!("`{}`", args.name));
+    ClusterSession::connect()?.call(async |client| client.remove_node(request.clone()).await)?;
+    shell.status(StatusTone::Good, "Removed", &format!("`{}`", args.name));
     Ok(Exit::Ok)
 }
 
 pub(super) fn backup(
     args: &BackupArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let file = global.directory().join(&args.file);
-    let size = download_backup(&Cluster::connect()?, &file)?;
+    let size = download_backup(&ClusterSession::connect()?, &file)?;
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Copied",
         &format!("{} to `{}`", bytes(size), file.display()),
     );
@@ -255,7 +255,7 @@ pub(super) fn backup(
 }
 
 /// Returns the size in bytes. An incomplete copy gets no name.
-fn download_backup(cluster: &Cluster, path: &Path) -> Result<u64, CommandError> {
+fn download_backup(cluster: &ClusterSession, path: &Path) -> Result<u64, CommandError> {
     let directory = path
         .parent()
         .filter(|directory| !directory.as_os_str().is_empty())

@@ -1,7 +1,7 @@
 //! `runi cluster rollback`: makes the cluster run an earlier version of the workspace again.
 
-use crate::cli::Global;
-use crate::cluster::Cluster;
+use crate::cli::GlobalArgs;
+use crate::cluster::ClusterSession;
 use crate::commands::apply::execute;
 use crate::commands::runs::trigger::target;
 use crate::error::{CommandError, Exit};
@@ -40,11 +40,11 @@ pub(crate) struct RollbackArgs {
 
 pub(super) fn exec(
     args: &RollbackArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
-    let cluster = Cluster::connect()?;
+    let cluster = ClusterSession::connect()?;
     let request = ListReleasesRequest {
         workspace: workspace.clone(),
         environment: environment.clone(),

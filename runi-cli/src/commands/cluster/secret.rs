@@ -1,11 +1,11 @@
 //! `runi cluster secret`: the secrets of the cluster. Their values cannot be read again.
 
 use crate::cli::{DataFormat, FormatArgs};
-use crate::cluster::Cluster;
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::time;
 use crate::render::text::table;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::{Args, Subcommand};
 use runi_api::v1::{
     ListSecretsRequest, RemoveSecretRequest, RotateSecretRequest, SetSecretRequest,
@@ -39,7 +39,7 @@ Reads the value from stdin, or prompts for it.
 Examples:
   runi cluster secret set finance/mask-key
   runi cluster secret set finance/warehouse < password.txt")]
-pub(crate) struct NameArgs {
+pub(crate) struct SecretNameArgs {
     /// The herd and the name, as in `secret://HERD/NAME`
     #[arg(value_name = "HERD/NAME")]
     pub name: String,
@@ -48,13 +48,13 @@ pub(crate) struct NameArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ReplaceArgs {
     #[command(flatten)]
-    pub name: NameArgs,
+    pub name: SecretNameArgs,
     /// Discard a generated key; existing rows can no longer be decrypted, and masked values change
     #[arg(long)]
     pub force: bool,
 }
 
-impl NameArgs {
+impl SecretNameArgs {
     fn parts(&self) -> Result<(String, String), CommandError> {
         let name = self.name.strip_prefix("secret://").unwrap_or(&self.name);
         let (herd, name) = name.split_once('/').ok_or_else(|| {
@@ -67,7 +67,7 @@ impl NameArgs {
 
 impl SecretCommand {
     pub(crate) fn exec(&self, shell: &Shell) -> Result<Exit, CommandError> {
-        let cluster = Cluster::connect()?;
+        let cluster = ClusterSession::connect()?;
 
         match self {
             Self::Set(args) => {
@@ -84,7 +84,7 @@ impl SecretCommand {
                     client.set_secret(request.clone()).await
                 })?;
                 shell.status(
-                    Tone::Good,
+                    StatusTone::Good,
                     "Stored",
                     &format!(
                         "`{}/{}`, version {}",
@@ -103,7 +103,7 @@ impl SecretCommand {
                 let secret =
                     cluster.call(async |client| client.rotate_secret(request.clone()).await)?;
                 shell.status(
-                    Tone::Good,
+                    StatusTone::Good,
                     "Rotated",
                     &format!(
                         "`{}/{}`, version {}",
@@ -146,7 +146,11 @@ impl SecretCommand {
                 };
 
                 cluster.call(async |client| client.remove_secret(request.clone()).await)?;
-                shell.status(Tone::Good, "Removed", &format!("`{}`", args.name.name));
+                shell.status(
+                    StatusTone::Good,
+                    "Removed",
+                    &format!("`{}`", args.name.name),
+                );
             }
         }
 

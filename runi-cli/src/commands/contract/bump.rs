@@ -1,10 +1,10 @@
 //! `runi contract bump`: raises versions to match the changes since the base.
 
-use crate::cli::{DiagnosticFormat, Global};
-use crate::comparison::{self, Comparison};
+use crate::cli::{DiagnosticFormat, GlobalArgs};
+use crate::comparison::{self, WorkspaceComparison};
 use crate::error::{CommandError, Exit};
 use crate::files;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_diff::edit::{with_version, with_workspace_version};
@@ -34,7 +34,7 @@ pub(crate) struct ContractBumpArgs {
 
 pub(super) fn exec(
     args: &ContractBumpArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let request = args
@@ -43,11 +43,11 @@ pub(super) fn exec(
         .map_or(DiffRequest::Branch, |revision| {
             DiffRequest::Range(revision.clone())
         });
-    let Comparison {
+    let WorkspaceComparison {
         diff,
         version_before,
         ..
-    } = comparison::compare(&request, &comparison::Options::default(), global)?;
+    } = comparison::compare(&request, &comparison::ComparisonOptions::default(), global)?;
 
     let root = workspace::root(global)?;
     let (workspace, report) = workspace::check(global)?;
@@ -96,7 +96,7 @@ pub(super) fn exec(
         raised += 1;
         if !args.dry_run {
             shell.status(
-                Tone::Good,
+                StatusTone::Good,
                 "Raised",
                 &format!("{name} {before} → {required} ({})", item.bump),
             );
@@ -154,7 +154,7 @@ fn raise_workspace(
     files::change(root, MANIFEST, &text, &new, dry_run, shell)?;
     if !dry_run {
         shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Raised",
             &format!("the workspace {before} → {required}"),
         );

@@ -2,10 +2,10 @@
 
 use super::{parse_format, select};
 use crate::cli::values::ArgValueError;
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::files;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_interop::export::{ExportFormat, ExportOptions, export};
@@ -41,7 +41,7 @@ pub(crate) struct ContractExportArgs {
 
 pub(super) fn exec(
     args: &ContractExportArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (workspace, report) = workspace::check(global)?;
@@ -89,7 +89,7 @@ pub(super) fn exec(
         for file in &exported.files {
             let path = folder.join(&file.name);
             files::write(&path, &file.text)?;
-            shell.status(Tone::Good, "Exported", &path.display().to_string());
+            shell.status(StatusTone::Good, "Exported", &path.display().to_string());
         }
     }
 

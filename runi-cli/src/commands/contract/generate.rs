@@ -4,16 +4,16 @@ mod earlier;
 
 use super::parse_format;
 use crate::cli::values::ArgValueError;
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::database_tables;
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::render::diagnostic;
 use crate::render::generate::{
-    FileState, Outcome, print_drift, print_outcomes, print_remarks, to_json,
+    FileState, GeneratedFileOutcome, print_drift, print_outcomes, print_remarks, to_json,
 };
 use crate::render::text::{number, plural};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::topics;
 use crate::workspace;
 use clap::Args;
@@ -84,11 +84,11 @@ pub(crate) struct ContractGenArgs {
 }
 
 /// The name of a source, and its contracts.
-type Source = (String, ImportedContracts);
+type ImportedSource = (String, ImportedContracts);
 
 pub(super) fn exec(
     args: &ContractGenArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let workspace = open_workspace(args, global)?;
@@ -144,7 +144,7 @@ pub(super) fn exec(
     }
 
     let (outcomes, texts) = plan(&sources, workspace.as_ref(), args, global)?;
-    let is_changed = |outcome: &&Outcome| outcome.state == FileState::Changed;
+    let is_changed = |outcome: &&GeneratedFileOutcome| outcome.state == FileState::Changed;
     let refused: Vec<&str> = outcomes
         .iter()
         .filter(is_changed)
@@ -181,7 +181,7 @@ pub(super) fn exec(
 /// The workspace, if there is one and `--out` is not set. Its existing contracts are updated in place.
 fn open_workspace(
     args: &ContractGenArgs,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<Option<Workspace>, CommandError> {
     if args.out.is_some() {
         return Ok(None);
@@ -205,8 +205,8 @@ fn import_tables(
     connection: &str,
     args: &ContractGenArgs,
     options: ImportOptions,
-    global: &Global,
-) -> Result<Source, CommandError> {
+    global: &GlobalArgs,
+) -> Result<ImportedSource, CommandError> {
     let workspace = workspace::open(global)?;
     let root = workspace::root(global)?;
     let names: Vec<String> = args
@@ -240,9 +240,9 @@ fn import_topics(
     connection: &str,
     args: &ContractGenArgs,
     options: &ImportOptions,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
-) -> Result<Vec<Source>, CommandError> {
+) -> Result<Vec<ImportedSource>, CommandError> {
     let kafka =
         workspace::connector_settings(global, &workspace::open(global)?, &workspace::root(global)?)
             .kafka();
@@ -261,7 +261,7 @@ fn import_topics(
         match topics::contract(&kafka, connection, &topic, options)? {
             Some(imported) => sources.push((topic, imported.0)),
             None => shell.status(
-                Tone::Warn,
+                StatusTone::Warn,
                 "Skipped",
                 &format!("`{topic}`: it has neither a schema in a registry nor JSON objects"),
             ),
@@ -274,9 +274,9 @@ fn import_topics(
 fn import_all(
     args: &ContractGenArgs,
     options: &ImportOptions,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
-) -> Result<Option<Vec<Source>>, CommandError> {
+) -> Result<Option<Vec<ImportedSource>>, CommandError> {
     let (mut sources, mut failed) = (Vec::new(), 0);
     for source in &args.sources {
         let name = source.to_string_lossy().replace('\\', "/");
@@ -301,7 +301,7 @@ fn import_all(
         all => format!("{} of {}", number(failed), plural(all as u64, "source")),
     };
     shell.status(
-        Tone::Bad,
+        StatusTone::Bad,
         "Stopped",
         &format!("because {which} could not be read; nothing was written"),
     );
@@ -314,7 +314,7 @@ fn import_source(
     name: &str,
     options: &ImportOptions,
     args: &ContractGenArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Option<ImportedContracts>, CommandError> {
     let is_stdin = source == Path::new("-");
@@ -438,7 +438,7 @@ fn read_stdin(args: &ContractGenArgs) -> Result<Vec<u8>, CommandError> {
 }
 
 /// Applies `--name`.
-fn rename(sources: &mut [Source], args: &ContractGenArgs) -> Result<(), CommandError> {
+fn rename(sources: &mut [ImportedSource], args: &ContractGenArgs) -> Result<(), CommandError> {
     let Some(name) = &args.name else {
         return Ok(());
     };
@@ -462,7 +462,7 @@ fn rename(sources: &mut [Source], args: &ContractGenArgs) -> Result<(), CommandE
     Err(CommandError::usage(message).hint("select one with `--type`"))
 }
 
-fn reject_duplicates(sources: &[Source]) -> Result<(), CommandError> {
+fn reject_duplicates(sources: &[ImportedSource]) -> Result<(), CommandError> {
     let mut sources_by_name: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (source, imported) in sources {
         for contract in &imported.contracts {
@@ -489,11 +489,11 @@ fn reject_duplicates(sources: &[Source]) -> Result<(), CommandError> {
 
 /// The outcome of each contract, and the new texts of changed files.
 fn plan(
-    sources: &[Source],
+    sources: &[ImportedSource],
     workspace: Option<&Workspace>,
     args: &ContractGenArgs,
-    global: &Global,
-) -> Result<(Vec<Outcome>, BTreeMap<PathBuf, String>), CommandError> {
+    global: &GlobalArgs,
+) -> Result<(Vec<GeneratedFileOutcome>, BTreeMap<PathBuf, String>), CommandError> {
     let start = global.directory();
     let root = workspace.and_then(Workspace::root).unwrap_or(start);
     let entries = workspace.map(Workspace::contracts).unwrap_or_default();
@@ -578,7 +578,7 @@ fn plan(
             if state != FileState::Same {
                 texts.insert(path, text);
             }
-            outcomes.push(Outcome {
+            outcomes.push(GeneratedFileOutcome {
                 name: contract.name,
                 path: shown_path,
                 source: source.clone(),

@@ -1,7 +1,7 @@
 //! `runi contract hash`: prints the hashes of contracts.
 
 use super::select;
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use crate::workspace;
@@ -21,7 +21,7 @@ pub(crate) struct ContractHashArgs {
 
 pub(super) fn exec(
     args: &ContractHashArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (workspace, report) = workspace::check(global)?;

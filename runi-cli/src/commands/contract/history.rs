@@ -1,6 +1,6 @@
 //! `runi contract history`: lists the versions of a contract in git.
 
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::table;
 use crate::shell::Shell;
@@ -33,7 +33,7 @@ const RULES_SHOWN: usize = 4;
 
 pub(super) fn exec(
     args: &ContractHistoryArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let versions = versions(&args.name, args.from.as_deref(), global)?;
@@ -65,7 +65,7 @@ pub(super) fn exec(
 pub(super) fn versions(
     name: &str,
     from: Option<&str>,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<Vec<ContractVersion>, CommandError> {
     let repository = GitRepository::discover(&workspace::root(global)?)?;
     let commit = match from {

@@ -8,7 +8,7 @@ mod history;
 mod rollback;
 mod validate;
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::cli::values::ArgValueError;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
@@ -38,7 +38,7 @@ pub(crate) enum ContractCommand {
 }
 
 impl ContractCommand {
-    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(super) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::Validate(args) => validate::exec(args, global, shell),
             Self::Hash(args) => hash::exec(args, global, shell),

@@ -1,10 +1,10 @@
 //! `runi contract rollback`: restores an earlier version of a contract in the working copy.
 
 use super::history;
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_diff::ParsedContract;
@@ -38,7 +38,7 @@ pub(crate) struct ContractRollbackArgs {
 
 pub(super) fn exec(
     args: &ContractRollbackArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let root = workspace::root(global)?;
@@ -84,7 +84,7 @@ pub(super) fn exec(
     }
     if new == text {
         shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Unchanged",
             &format!("{path}: it is the same as in commit {commit}"),
         );
@@ -103,7 +103,7 @@ pub(super) fn exec(
         "`{}` in {path} from commit {commit}; {change}`runi diff` shows who is affected",
         args.name
     );
-    shell.status(Tone::Good, "Restored", &summary);
+    shell.status(StatusTone::Good, "Restored", &summary);
     Ok(Exit::Ok)
 }
 

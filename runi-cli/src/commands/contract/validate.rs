@@ -1,11 +1,11 @@
 //! `runi contract validate`: checks contracts, or a data file against a contract.
 
 use super::select;
-use crate::cli::{DiagnosticFormat, Global};
+use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::run;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::{comparison, topics, workspace};
 use clap::Args;
 use runi_engine::EngineError;
@@ -53,7 +53,7 @@ pub(crate) struct ContractValidateArgs {
 /// With `--data`, runs a pipeline that only reads the file under the contract.
 pub(super) fn exec(
     args: &ContractValidateArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (workspace, mut report) = workspace::check(global)?;
@@ -84,7 +84,7 @@ pub(super) fn exec(
     let (Some(data), Some(entry)) = (&args.data, entries.first()) else {
         if exit == Exit::Ok && args.format == DiagnosticFormat::Human {
             shell.status(
-                Tone::Good,
+                StatusTone::Good,
                 "Checked",
                 &plural(entries.len() as u64, "contract"),
             );

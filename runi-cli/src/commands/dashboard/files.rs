@@ -1,9 +1,9 @@
 //! `runi dashboard --out`: writes the pages for a workspace, with the runs in its log.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use runi_catalog::Catalog;
 use runi_catalog::pages::{self, ASSETS, PageName};
@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::SystemTime;
 
-pub(super) fn write(out: &Path, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn write(out: &Path, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let (workspace, pipelines) = workspace::select_pipelines(global, &[], false, shell)?;
     let root = workspace::root(global)?;
     let environment = workspace.environment();
@@ -43,7 +43,7 @@ pub(super) fn write(out: &Path, global: &Global, shell: &Shell) -> Result<Exit, 
     }
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Built",
         &format!(
             "the pages of {}; open this file in a browser",

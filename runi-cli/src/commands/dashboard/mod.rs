@@ -3,10 +3,10 @@
 
 mod files;
 
-use crate::cli::Global;
-use crate::cluster::Cluster;
+use crate::cli::GlobalArgs;
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -43,24 +43,24 @@ pub(crate) struct DashboardArgs {
 }
 
 /// A page that a browser wants, and where the answer goes.
-type Wish = (GetPageRequest, oneshot::Sender<Response<String>>);
+type PendingPage = (GetPageRequest, oneshot::Sender<Response<String>>);
 
-struct Proxy {
+struct DashboardProxy {
     /// Other users of this machine can reach the port, so all paths begin with a secret. A cookie would also go to other ports.
     secret: String,
-    wishes: mpsc::Sender<Wish>,
+    requests: mpsc::Sender<PendingPage>,
 }
 
 pub(super) fn exec(
     args: &DashboardArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     if let Some(out) = &args.out {
         return files::write(out, global, shell);
     }
 
-    let cluster = Cluster::connect().map_err(|error| {
+    let cluster = ClusterSession::connect().map_err(|error| {
         error.hint("`runi dashboard --out DIR` writes the pages of a workspace without a cluster")
     })?;
     let runtime = crate::machine::runtime()?;
@@ -76,10 +76,10 @@ pub(super) fn exec(
         )))
         .map_err(in_use)?;
 
-    let (wishes, wished) = mpsc::channel();
-    let proxy = Proxy {
+    let (requests, pending) = mpsc::channel();
+    let proxy = DashboardProxy {
         secret: uuid::Uuid::new_v4().simple().to_string(),
-        wishes,
+        requests,
     };
     shell.print(&format!(
         "http://{}/{}/",
@@ -87,14 +87,14 @@ pub(super) fn exec(
         proxy.secret
     ));
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Serving",
         "the dashboard; open this address in a browser, and press Ctrl-C to stop",
     );
     runtime.spawn(serve(listener, Arc::new(proxy)));
 
     // The connection to the cluster belongs to this thread.
-    for (request, answer) in wished {
+    for (request, answer) in pending {
         let response = match cluster.call(async |client| client.get_page(request.clone()).await) {
             Ok(page) => web::page(page),
             Err(error) => {
@@ -114,7 +114,7 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-async fn serve(listener: TcpListener, proxy: Arc<Proxy>) {
+async fn serve(listener: TcpListener, proxy: Arc<DashboardProxy>) {
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             // Such as too many open files.
@@ -138,7 +138,7 @@ async fn serve(listener: TcpListener, proxy: Arc<Proxy>) {
     }
 }
 
-impl Proxy {
+impl DashboardProxy {
     async fn answer(&self, request: Request<Incoming>) -> Response<String> {
         let refuse = |reason: &str| html(StatusCode::FORBIDDEN, notice("Refused", reason));
         if let Err(reason) = check_site(&request, "http", |host| LOCAL_HOSTS.contains(&host)) {
@@ -172,7 +172,7 @@ impl Proxy {
         }
 
         let (answer, answered) = oneshot::channel();
-        let _ = self.wishes.send((
+        let _ = self.requests.send((
             GetPageRequest {
                 name: name.to_owned(),
                 query: request.uri().query().unwrap_or_default().to_owned(),

@@ -1,7 +1,7 @@
 //! `runi init --from`: a workspace for existing data, with a contract and a scenario for each file.
 
-use super::Inferred;
-use crate::cli::Global;
+use super::InferredWorkspace;
+use crate::cli::GlobalArgs;
 use crate::error::CommandError;
 use crate::render::text::plural;
 use crate::shell::Shell;
@@ -15,7 +15,7 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 /// Files with the same columns, such as one for each day.
-struct Dataset {
+struct SampledDataset {
     /// The name of the contract.
     name: String,
     /// The path or glob for the source. It is absolute, unless the files are in the workspace.
@@ -28,10 +28,10 @@ pub(super) fn infer(
     target: &Path,
     data: &[PathBuf],
     rows: Option<u64>,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
-) -> Result<Inferred, CommandError> {
-    let mut datasets: BTreeMap<String, Dataset> = BTreeMap::new();
+) -> Result<InferredWorkspace, CommandError> {
+    let mut datasets: BTreeMap<String, SampledDataset> = BTreeMap::new();
     for path in data {
         if path.to_str().and_then(scheme).is_some() {
             let message = format!(
@@ -43,7 +43,7 @@ pub(super) fn infer(
             );
         }
         for file in files(&global.directory().join(path))? {
-            let found = Dataset::of(&file, target)?;
+            let found = SampledDataset::of(&file, target)?;
             // A number in the name, such as a date, tells apart the files of one dataset.
             datasets
                 .entry(found.name.clone())
@@ -88,7 +88,7 @@ pub(super) fn infer(
     }
 
     written.push(("Runi.toml".to_owned(), manifest));
-    Ok(Inferred {
+    Ok(InferredWorkspace {
         files: written,
         found: plural(datasets.len() as u64, "dataset"),
     })
@@ -119,7 +119,7 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
     Ok(files)
 }
 
-impl Dataset {
+impl SampledDataset {
     fn of(file: &Path, target: &Path) -> Result<Self, CommandError> {
         let absolute = std::path::absolute(file).map_err(CommandError::io("use", file))?;
         let inside = std::path::absolute(target)

@@ -1,7 +1,7 @@
 //! `runi init --from postgres://…` or `--from shop.db`: a workspace for a database, with a contract and a scenario for each table.
 
-use super::{Inferred, workspace_name};
-use crate::database_tables::{self, Contracts};
+use super::{InferredWorkspace, workspace_name};
+use crate::database_tables::{self, TableContracts};
 use crate::error::CommandError;
 use crate::render::text::plural;
 use crate::shell::Shell;
@@ -16,7 +16,11 @@ use runi_model::ir::{DatabaseSystem, POSTGRES, has_password, scheme};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Inferred, CommandError> {
+pub(super) fn of_server(
+    target: &Path,
+    url: &str,
+    shell: &Shell,
+) -> Result<InferredWorkspace, CommandError> {
     let system = scheme(url)
         .and_then(DatabaseSystem::parse)
         .unwrap_or(DatabaseSystem::MySql);
@@ -73,7 +77,7 @@ pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Infer
         };
 
     workspace(
-        &Origin {
+        &DatabaseOrigin {
             arguments: format!("type={ty}, connection={name}"),
             name,
             settings,
@@ -89,7 +93,7 @@ pub(super) fn of_file(
     system: DatabaseSystem,
     file: &Path,
     shell: &Shell,
-) -> Result<Inferred, CommandError> {
+) -> Result<InferredWorkspace, CommandError> {
     let contracts = database_tables::of_file(
         system,
         file,
@@ -124,7 +128,7 @@ pub(super) fn of_file(
         .collect::<Vec<_>>()
         .join("\n");
 
-    let origin = Origin {
+    let origin = DatabaseOrigin {
         name: workspace_name(target),
         arguments: format!("type={}, path={path:?}", system.name()),
         settings,
@@ -133,7 +137,7 @@ pub(super) fn of_file(
 }
 
 /// How a workspace finds its database.
-struct Origin {
+struct DatabaseOrigin {
     /// The name of the workspace.
     name: String,
     /// The arguments of each source, apart from the table and the contract.
@@ -143,11 +147,11 @@ struct Origin {
 }
 
 fn workspace(
-    origin: &Origin,
-    (imported, contracts): Contracts,
+    origin: &DatabaseOrigin,
+    (imported, contracts): TableContracts,
     shell: &Shell,
-) -> Result<Inferred, CommandError> {
-    let Origin {
+) -> Result<InferredWorkspace, CommandError> {
+    let DatabaseOrigin {
         name,
         arguments,
         settings,
@@ -186,7 +190,7 @@ fn workspace(
         written.push((format!("features/{view}.dsl"), feature));
     }
 
-    Ok(Inferred {
+    Ok(InferredWorkspace {
         files: written,
         found: plural(contracts.len() as u64, "table"),
     })

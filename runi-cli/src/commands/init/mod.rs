@@ -5,9 +5,9 @@ mod database;
 mod topics;
 mod workflow;
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_model::name::slug;
 use runi_model::release;
@@ -38,7 +38,7 @@ pub(crate) struct InitArgs {
     pub list: bool,
 }
 
-struct Template {
+struct WorkspaceTemplate {
     name: &'static str,
     description: &'static str,
     /// The path and the text of each file.
@@ -47,7 +47,7 @@ struct Template {
 
 macro_rules! template {
     ($name:literal, $description:literal, [$($file:literal),* $(,)?]) => {
-        Template {
+        WorkspaceTemplate {
             name: $name,
             description: $description,
             files: &[$(($file, include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../templates/", $name, "/", $file)))),*],
@@ -55,7 +55,7 @@ macro_rules! template {
     };
 }
 
-const TEMPLATES: &[Template] = &[
+const TEMPLATES: &[WorkspaceTemplate] = &[
     template!(
         "default",
         "a working example with data, contracts, a feature and goldens",
@@ -85,7 +85,11 @@ const TEMPLATES: &[Template] = &[
 ];
 
 /// Writes the files of a template, unless one of them exists.
-pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &InitArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     if args.list {
         let lines: Vec<String> = TEMPLATES
             .iter()
@@ -97,12 +101,12 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
 
     let target = global.directory().join(&args.path);
     if !args.from.is_empty() {
-        let Inferred { files, found } = infer(&target, &args.from, None, global, shell)?;
+        let InferredWorkspace { files, found } = infer(&target, &args.from, None, global, shell)?;
         refuse_existing(&target, files.iter().map(|(path, _)| path.as_str()))?;
         for (path, text) in &files {
             write_new(&target.join(path), text)?;
         }
-        shell.status(Tone::Note, "Read", &found);
+        shell.status(StatusTone::Note, "Read", &found);
         created(&args.path, files.len(), &["check", "run"], shell);
         return Ok(Exit::Ok);
     }
@@ -134,7 +138,7 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
 }
 
 /// A workspace for existing data.
-pub(super) struct Inferred {
+pub(super) struct InferredWorkspace {
     /// The path and the text of each file.
     pub files: Vec<(String, String)>,
     /// Such as `3 tables`.
@@ -148,9 +152,9 @@ pub(super) fn infer(
     target: &Path,
     from: &[PathBuf],
     rows: Option<u64>,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
-) -> Result<Inferred, CommandError> {
+) -> Result<InferredWorkspace, CommandError> {
     if from
         .first()
         .and_then(|url| runi_model::ir::scheme(url.to_str()?))
@@ -216,7 +220,7 @@ pub(super) fn refuse_existing<'p>(
 /// Reports the new workspace, and the `commands` to start with.
 pub(super) fn created(path: &Path, files: usize, commands: &[&str], shell: &Shell) {
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Created",
         &format!("a workspace in `{}` ({files} files)", path.display()),
     );
@@ -272,7 +276,7 @@ mod tests {
 
     #[test]
     fn init_writes_every_file_of_a_template() {
-        for Template {
+        for WorkspaceTemplate {
             name,
             files: listed,
             ..

@@ -1,9 +1,9 @@
 //! `runi init --from kafka://…`: a workspace for brokers, with a contract and a scenario for each topic.
 
-use super::{Inferred, workspace_name};
+use super::{InferredWorkspace, workspace_name};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use runi_connectors::kafka::{KafkaConnector, KafkaLogin};
 use runi_interop::import::ImportOptions;
 use runi_interop::snake_case;
@@ -21,7 +21,7 @@ pub(super) fn infer(
     target: &Path,
     from: &[PathBuf],
     shell: &Shell,
-) -> Result<Inferred, CommandError> {
+) -> Result<InferredWorkspace, CommandError> {
     let (kafka, manifest) = connect(target, from)?;
     let mut written = BTreeMap::from([
         (".gitignore".to_owned(), ".runi/\nout/\n".to_owned()),
@@ -30,7 +30,8 @@ pub(super) fn infer(
 
     let mut read = 0;
     for topic in kafka.topics(CONNECTION)? {
-        let skip = |why: &str| shell.status(Tone::Warn, "Skipped", &format!("`{topic}`: {why}"));
+        let skip =
+            |why: &str| shell.status(StatusTone::Warn, "Skipped", &format!("`{topic}`: {why}"));
         let (imported, format) =
             match crate::topics::contract(&kafka, CONNECTION, &topic, &ImportOptions::default()) {
                 Ok(Some(found)) => found,
@@ -83,7 +84,7 @@ pub(super) fn infer(
         return Err(CommandError::usage("no topic has a schema or JSON objects")
             .hint("for Avro and Protobuf, add the address of the registry"));
     }
-    Ok(Inferred {
+    Ok(InferredWorkspace {
         files: written.into_iter().collect(),
         found: plural(read, "topic"),
     })

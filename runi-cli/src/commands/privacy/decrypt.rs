@@ -1,6 +1,6 @@
 //! `runi privacy decrypt`: prints the rows of an output with its encrypted fields in plain text.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::commands::contract;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
@@ -43,7 +43,7 @@ pub(crate) struct DecryptArgs {
 
 pub(crate) fn exec(
     args: &DecryptArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (workspace, report) = workspace::check(global)?;
@@ -67,7 +67,7 @@ pub(crate) fn exec(
     let mut file = args
         .out
         .as_ref()
-        .map(|path| Output::create(&global.directory().join(path), &root))
+        .map(|path| PlaintextFile::create(&global.directory().join(path), &root))
         .transpose()?;
     let location = workspace::data_location(global, &args.data, args.file_key.as_ref())?;
     let (keys, missing) = keys(global, &workspace, &args.key, &root)?;
@@ -105,12 +105,12 @@ pub(crate) fn exec(
             None => shell.print_file(&lines),
         }
     }
-    file.map_or(Ok(Exit::Ok), Output::finish)
+    file.map_or(Ok(Exit::Ok), PlaintextFile::finish)
 }
 
 /// The keys of `--key`, the environment and the herds, and the errors of those that are not available here.
 fn keys(
-    global: &Global,
+    global: &GlobalArgs,
     workspace: &Workspace,
     earlier: &[String],
     root: &Path,
@@ -149,12 +149,12 @@ fn keys(
 }
 
 /// A file with plain text. It appears when it is complete.
-struct Output {
+struct PlaintextFile {
     path: PathBuf,
     file: NamedTempFile,
 }
 
-impl Output {
+impl PlaintextFile {
     /// Fails for a path inside the workspace, where a source could read it, or a commit include it.
     fn create(path: &Path, root: &Path) -> Result<Self, CommandError> {
         let folder = path

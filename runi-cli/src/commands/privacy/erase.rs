@@ -1,11 +1,11 @@
 //! `runi privacy erase`: removes the rows of a person from all outputs.
 
-use crate::cli::{DataFormat, Global};
-use crate::commands::job::{self, ClusterArgs, Site};
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::commands::job::{self, JobContext, RemoteJobArgs};
 use crate::commands::run::{interrupt_flag, print_swept};
 use crate::error::{CommandError, Exit};
 use crate::render::text::{number, plural, table};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use runi_api::v1::{Erasure, StartJobRequest};
@@ -53,7 +53,7 @@ pub(crate) struct EraseArgs {
     #[arg(long)]
     pub keep_going: bool,
     #[command(flatten)]
-    pub place: ClusterArgs,
+    pub place: RemoteJobArgs,
     /// Herd to erase from, if the workspace spans several
     #[arg(long, value_name = "NAME", requires = "cluster")]
     pub herd: Option<String>,
@@ -64,12 +64,16 @@ pub(crate) struct EraseArgs {
 
 const EXAMPLE: &str = "write it as in `runi privacy erase Customer.email=ann@example.com`";
 
-pub(super) fn exec(args: &EraseArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &EraseArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (erasure, is_json) = (request(args, shell)?, args.format == DataFormat::Json);
     if !args.place.cluster {
         return work(
             &erasure,
-            &Site {
+            &JobContext {
                 global,
                 shell,
                 is_json,
@@ -92,7 +96,7 @@ pub(super) fn exec(args: &EraseArgs, global: &Global, shell: &Shell) -> Result<E
 /// Erases here, which may be a slice. `done` gets what the cluster records.
 pub(crate) fn work(
     erasure: &Erasure,
-    site: &Site<'_>,
+    site: &JobContext<'_>,
     done: &mut JobReport,
 ) -> Result<Exit, CommandError> {
     let shell = site.shell;
@@ -103,8 +107,8 @@ pub(crate) fn work(
     let (name, mut other_readers) = (&workspace.manifest().name, Vec::new());
     if let Some(job) = site.job {
         if !site.global.variables.is_empty() {
-            let (_, declared) = Site {
-                global: &Global {
+            let (_, declared) = JobContext {
+                global: &GlobalArgs {
                     variables: Vec::new(),
                     ..site.global.clone()
                 },
@@ -164,7 +168,7 @@ pub(crate) fn work(
             "`.runi/erasures.jsonl`"
         };
         shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Erased",
             &format!("{removed}; {log} has the record {}", report.id),
         );
@@ -210,7 +214,7 @@ pub(crate) fn options(
     workspace: &Workspace,
     pipelines: &[Pipeline],
     writes: bool,
-    site: &Site<'_>,
+    site: &JobContext<'_>,
 ) -> Result<RunOptions, CommandError> {
     let mut options =
         workspace::run_options(site.global, workspace, &workspace::root(site.global)?);
@@ -400,7 +404,7 @@ fn add_unsearched(
     report: &mut ErasureReport,
     workspace: &Workspace,
     request: &ErasureRequest,
-    site: &Site<'_>,
+    site: &JobContext<'_>,
 ) {
     let others: Vec<String> = workspace
         .manifest()

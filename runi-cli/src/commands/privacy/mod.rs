@@ -3,7 +3,7 @@
 mod decrypt;
 pub(super) mod erase;
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::privacy::{to_html, to_text};
@@ -48,7 +48,7 @@ pub(crate) enum PrivacyCommand {
 }
 
 impl PrivacyCommand {
-    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(super) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::Decrypt(args) => decrypt::exec(args, global, shell),
             Self::Erase(args) => erase::exec(args, global, shell),
@@ -58,7 +58,7 @@ impl PrivacyCommand {
 
 pub(super) fn exec(
     args: &PrivacyArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     if let Some(command) = &args.command {

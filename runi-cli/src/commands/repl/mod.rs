@@ -4,12 +4,12 @@ mod origin;
 mod preview;
 mod terminal;
 
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::render::text::plural;
 use crate::shell::Shell;
 use clap::Args;
-use origin::Origin;
+use origin::ReplDataSource;
 use runi_engine::EngineError;
 use runi_model::interval::Interval;
 use runi_repl::{ReplOutput, ReplSession, ReplyNote, is_complete, render};
@@ -51,11 +51,15 @@ pub(crate) struct ReplArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &ReplArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &ReplArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     // Runs over files keep their temporary files here, so that the directory of the user stays as it is.
     let scratch = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
-    let origin = Origin::new(args, global, scratch.path())?;
-    let runner = Runner::new(&origin, shell);
+    let origin = ReplDataSource::new(args, global, scratch.path())?;
+    let runner = LineRunner::new(&origin, shell);
     if !args.lines.is_empty() {
         runner.script(
             args.lines
@@ -71,15 +75,15 @@ pub(super) fn exec(args: &ReplArgs, global: &Global, shell: &Shell) -> Result<Ex
 }
 
 /// Runs lines, and prints their results.
-struct Runner<'a> {
-    origin: &'a Origin,
+struct LineRunner<'a> {
+    origin: &'a ReplDataSource,
     shell: &'a Shell,
     /// Ctrl-C sets it. If it is set already, as between two lines of a script, Ctrl-C ends the process.
     stop: Arc<AtomicBool>,
 }
 
-impl<'a> Runner<'a> {
-    fn new(origin: &'a Origin, shell: &'a Shell) -> Self {
+impl<'a> LineRunner<'a> {
+    fn new(origin: &'a ReplDataSource, shell: &'a Shell) -> Self {
         let stop = Arc::new(AtomicBool::new(true));
         // If the system refuses this, Ctrl-C always ends the process.
         let _ = signal_hook::flag::register_conditional_shutdown(

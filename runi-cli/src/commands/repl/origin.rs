@@ -1,7 +1,7 @@
 //! Where the tables of a shell come from, and where its exports go.
 
 use super::ReplArgs;
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::commands::init;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
@@ -20,18 +20,18 @@ use std::sync::Arc;
 const SAMPLE: u64 = 100_000;
 
 #[derive(Debug, Clone)]
-pub(super) struct Origin {
+pub(super) struct ReplDataSource {
     /// The paths of its data are absolute.
     pub args: ReplArgs,
-    global: Global,
+    global: GlobalArgs,
     scratch: PathBuf,
 }
 
-impl Origin {
+impl ReplDataSource {
     /// It only looks whether the files or the workspace exist, so that the prompt appears at once.
     pub(super) fn new(
         args: &ReplArgs,
-        global: &Global,
+        global: &GlobalArgs,
         scratch: &Path,
     ) -> Result<Self, CommandError> {
         let mut args = args.clone();
@@ -135,7 +135,7 @@ impl Origin {
             shell,
         )?
         .files;
-        let global = Global {
+        let global = GlobalArgs {
             files: Some(Arc::new(MemoryTree::new(files))),
             env: None,
             variables: Vec::new(),
@@ -223,7 +223,7 @@ fn of_command(error: CommandError) -> ReplError {
     }
 }
 
-impl ExportHost for Origin {
+impl ExportHost for ReplDataSource {
     fn root(&self) -> Result<PathBuf, ReplError> {
         let directory = self.global.directory();
         let root = WorkingCopy::find(directory).unwrap_or_else(|| directory.to_owned());

@@ -2,7 +2,7 @@
 //!
 //! The editor keeps empty lines below the cursor, and erases them like any hint. This thread writes into them.
 
-use super::terminal::Shared;
+use super::terminal::SharedSession;
 use runi_repl::render;
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -19,17 +19,17 @@ const LINES: usize = ROWS + 2;
 const PAUSE: Duration = Duration::from_millis(80);
 
 /// A line, and the flag that tells that it has changed.
-type Request = (String, Arc<AtomicBool>);
+type PreviewRequest = (String, Arc<AtomicBool>);
 
 #[derive(Debug, Clone)]
-pub(super) struct Previews {
-    requests: Sender<Request>,
+pub(super) struct PreviewWorker {
+    requests: Sender<PreviewRequest>,
     /// The flag of the last request. The thread holds the lock while it writes, so that it never writes after a key.
     last: Arc<Mutex<Arc<AtomicBool>>>,
 }
 
-impl Previews {
-    pub(super) fn start(shared: Arc<Shared>, has_colors: bool) -> std::io::Result<Self> {
+impl PreviewWorker {
+    pub(super) fn start(shared: Arc<SharedSession>, has_colors: bool) -> std::io::Result<Self> {
         let (requests, receiver) = channel();
         let last = Arc::<Mutex<Arc<AtomicBool>>>::default();
         let lock = Arc::clone(&last);
@@ -63,8 +63,8 @@ impl Previews {
 }
 
 fn serve(
-    requests: &Receiver<Request>,
-    shared: &Shared,
+    requests: &Receiver<PreviewRequest>,
+    shared: &SharedSession,
     lock: &Mutex<Arc<AtomicBool>>,
     has_colors: bool,
 ) {

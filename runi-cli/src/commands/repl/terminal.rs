@@ -1,8 +1,8 @@
 //! The shell in a terminal: editing, completion and history. Its tables are loaded while the first line is being typed.
 
-use super::Runner;
-use super::origin::Origin;
-use super::preview::Previews;
+use super::LineRunner;
+use super::origin::ReplDataSource;
+use super::preview::PreviewWorker;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use runi_repl::history::{self, LineHistory};
@@ -23,14 +23,14 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The session, for the threads that load it and that compute previews.
 #[derive(Debug)]
-pub(super) struct Shared {
-    pub origin: Origin,
+pub(super) struct SharedSession {
+    pub origin: ReplDataSource,
     /// It is set when the loading has ended, and has the messages of the loading.
     loaded: OnceLock<String>,
     session: Mutex<Result<ReplSession, Exit>>,
 }
 
-impl Shared {
+impl SharedSession {
     fn session(&self) -> MutexGuard<'_, Result<ReplSession, Exit>> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -52,15 +52,15 @@ impl Shared {
     }
 }
 
-struct Assistant {
-    shared: Arc<Shared>,
-    previews: Option<Previews>,
+struct EditorHelper {
+    shared: Arc<SharedSession>,
+    previews: Option<PreviewWorker>,
 }
 
 /// Empty lines for a preview. No key inserts them.
-struct Room(String);
+struct PreviewSpace(String);
 
-impl Hint for Room {
+impl Hint for PreviewSpace {
     fn display(&self) -> &str {
         &self.0
     }
@@ -70,20 +70,20 @@ impl Hint for Room {
     }
 }
 
-impl Hinter for Assistant {
-    type Hint = Room;
+impl Hinter for EditorHelper {
+    type Hint = PreviewSpace;
 
-    fn hint(&self, line: &str, cursor: usize, _: &Context<'_>) -> Option<Room> {
+    fn hint(&self, line: &str, cursor: usize, _: &Context<'_>) -> Option<PreviewSpace> {
         let is_query =
             cursor == line.len() && !line.trim().is_empty() && !line.trim_start().starts_with(':');
         self.previews
             .as_ref()
             .filter(|_| is_query)
-            .map(|previews| Room(previews.request(line)))
+            .map(|previews| PreviewSpace(previews.request(line)))
     }
 }
 
-impl Completer for Assistant {
+impl Completer for EditorHelper {
     type Candidate = Pair;
 
     fn complete(
@@ -109,7 +109,7 @@ impl Completer for Assistant {
     }
 }
 
-impl Validator for Assistant {
+impl Validator for EditorHelper {
     fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
         Ok(if is_complete(context.input()) {
             ValidationResult::Valid(None)
@@ -119,12 +119,12 @@ impl Validator for Assistant {
     }
 }
 
-impl Highlighter for Assistant {}
+impl Highlighter for EditorHelper {}
 
-impl Helper for Assistant {}
+impl Helper for EditorHelper {}
 
 /// Each key stops the preview before the editor moves the cursor.
-impl ConditionalEventHandler for Previews {
+impl ConditionalEventHandler for PreviewWorker {
     fn handle(
         &self,
         event: &Event,
@@ -139,14 +139,14 @@ impl ConditionalEventHandler for Previews {
     }
 }
 
-pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
+pub(super) fn run(runner: &LineRunner<'_>) -> Result<Exit, CommandError> {
     let shell = runner.shell;
     let broken = |error: ReadlineError| {
         CommandError::environment(format!("cannot use the terminal: {error}"))
             .hint("pass the lines with `-c`")
     };
 
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(SharedSession {
         origin: runner.origin.clone(),
         loaded: OnceLock::new(),
         session: Mutex::new(Err(Exit::Ok)),
@@ -162,7 +162,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
     let config = Config::builder()
         .completion_type(CompletionType::List)
         .completion_show_all_if_ambiguous(true);
-    let mut editor: Editor<Assistant, DefaultHistory> = Editor::with_config(
+    let mut editor: Editor<EditorHelper, DefaultHistory> = Editor::with_config(
         config
             .max_history_size(history::LINES)
             .map_err(broken)?
@@ -175,7 +175,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
             .size_checked()
             .is_some_and(|(rows, _)| rows >= 10);
     let previews = has_room
-        .then(|| Previews::start(Arc::clone(&shared), shell.colors_stdout()))
+        .then(|| PreviewWorker::start(Arc::clone(&shared), shell.colors_stdout()))
         .and_then(Result::ok);
     if let Some(previews) = &previews {
         editor.bind_sequence(
@@ -183,7 +183,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
             EventHandler::Conditional(Box::new(previews.clone())),
         );
     }
-    editor.set_helper(Some(Assistant {
+    editor.set_helper(Some(EditorHelper {
         shared: Arc::clone(&shared),
         previews: previews.clone(),
     }));
@@ -200,7 +200,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
     loop {
         runner.stop.store(false, Relaxed);
         let line = editor.readline("runi> ");
-        previews.iter().for_each(Previews::cancel);
+        previews.iter().for_each(PreviewWorker::cancel);
         let line = match line {
             Ok(line) => line,
             Err(ReadlineError::Interrupted) => continue,

@@ -3,8 +3,8 @@
 use crate::commands::run::RunArgs;
 use crate::error::{CommandError, Exit};
 use crate::render::run::batch_line;
-use crate::shell::{Shell, Tone};
-use crate::telemetry::Exports;
+use crate::shell::{Shell, StatusTone};
+use crate::telemetry::TelemetryExporter;
 use runi_engine::run::{RunOptions, follow};
 use runi_model::ir::Pipeline;
 use runi_model::scalar::Duration;
@@ -43,7 +43,7 @@ pub(crate) fn exec(
     pipelines: &[Pipeline],
     options: &RunOptions,
     is_json: bool,
-    exports: &mut Exports<'_>,
+    exports: &mut TelemetryExporter<'_>,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (sender, batches) = std::sync::mpsc::sync_channel(1);
@@ -54,7 +54,7 @@ pub(crate) fn exec(
             .filter(|pipeline| pipeline.stream.is_some())
         {
             shell.status(
-                Tone::Note,
+                StatusTone::Note,
                 "Following",
                 &format!("`{}`; Ctrl-C stops it", pipeline.slug),
             );
@@ -83,7 +83,7 @@ pub(crate) fn exec(
                 .for_each(|error| _ = shell.error(&error.into()));
             if let Some(wait) = wait {
                 shell.status(
-                    Tone::Warn,
+                    StatusTone::Warn,
                     "Retrying",
                     &format!(
                         "`{}` in {}",

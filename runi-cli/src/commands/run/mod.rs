@@ -3,15 +3,15 @@
 mod follow;
 mod service;
 
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::intervals::{IntervalArgs, offer_readers, print_notice};
 use crate::machine::check_threads;
 use crate::progress::ProgressThread;
 use crate::render::run::to_text;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone, write_stderr};
-use crate::telemetry::Exports;
+use crate::shell::{Shell, StatusTone, write_stderr};
+use crate::telemetry::TelemetryExporter;
 use crate::{artifact, comparison, keys, workspace};
 use clap::Args;
 use runi_diff::DiffRequest;
@@ -99,7 +99,11 @@ pub(crate) struct RunArgs {
 /// How many scenarios that were not run are listed. The others are counted.
 const NOT_RUN_SHOWN: usize = 5;
 
-pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &RunArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let is_json = args.format == DataFormat::Json;
     check_threads()?;
 
@@ -142,7 +146,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
         send_alerts(
             &selected,
             &root,
-            &mut Exports::new(&workspace, &root, &selected.pipelines, shell),
+            &mut TelemetryExporter::new(&workspace, &root, &selected.pipelines, shell),
             shell,
         );
         return Ok(workspace::exit_of_errors(&selected.errors));
@@ -177,7 +181,8 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
         return Ok(service::exec(pipeline, &options, shell));
     }
     if args.follow {
-        let mut exports = Exports::new(&workspace, &options.root, &selected.pipelines, shell);
+        let mut exports =
+            TelemetryExporter::new(&workspace, &options.root, &selected.pipelines, shell);
         return follow::exec(&selected.pipelines, &options, is_json, &mut exports, shell);
     }
 
@@ -191,7 +196,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
 }
 
 /// Selects the scenarios that changed since a revision, or else the default branch, and all that read from them.
-fn changed(since: &str, global: &Global) -> Result<Vec<String>, CommandError> {
+fn changed(since: &str, global: &GlobalArgs) -> Result<Vec<String>, CommandError> {
     let request = if since.is_empty() {
         DiffRequest::Branch
     } else {
@@ -207,7 +212,7 @@ fn changed(since: &str, global: &Global) -> Result<Vec<String>, CommandError> {
 fn send_alerts(
     selected: &RunnableScenarios,
     root: &Path,
-    exports: &mut Exports<'_>,
+    exports: &mut TelemetryExporter<'_>,
     shell: &Shell,
 ) {
     for pipeline in &selected.pipelines {
@@ -264,7 +269,7 @@ pub(crate) fn interrupt_flag() -> Arc<AtomicBool> {
 pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
     if !swept.publishes.completed.is_empty() {
         shell.status(
-            Tone::Note,
+            StatusTone::Note,
             "Completed",
             "the outputs of a run that ended while it published them; `runi runs` lists it",
         );
@@ -291,7 +296,7 @@ pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
 
     if swept.files > 0 {
         shell.status(
-            Tone::Note,
+            StatusTone::Note,
             "Removed",
             &format!(
                 "{} of runs that were killed",
@@ -338,7 +343,7 @@ fn parse_memory(text: &str) -> Result<usize, &'static str> {
 /// Verifies the artifact of `--artifact`, and makes `global` use its files.
 fn open_artifact(
     args: &RunArgs,
-    global: &mut Global,
+    global: &mut GlobalArgs,
     shell: &Shell,
 ) -> Result<Option<Artifact>, CommandError> {
     let Some(reference) = &args.artifact else {
@@ -347,7 +352,7 @@ fn open_artifact(
 
     let artifact = artifact::open_verified(reference, args.policy.as_deref(), global, shell)?;
     shell.status(
-        Tone::Note,
+        StatusTone::Note,
         "Using",
         &format!("the artifact {}", artifact::name(&artifact)),
     );
@@ -363,7 +368,7 @@ fn open_artifact(
 /// Loads the key of `--sign`, with its name.
 fn signing_key(
     args: &RunArgs,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<Option<(String, ArtifactSigner)>, CommandError> {
     let Some(name) = &args.sign else {
         return Ok(None);
@@ -378,7 +383,7 @@ fn signing_key(
 fn configure(
     options: &mut RunOptions,
     args: &RunArgs,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<(), CommandError> {
     options.workers = args.workers.map(usize::from);
     options.memory_limit = args.memory;
@@ -405,7 +410,7 @@ fn run_with_progress(
     pipelines: &[Pipeline],
     options: &RunOptions,
     args: &RunArgs,
-    exports: &mut Exports<'_>,
+    exports: &mut TelemetryExporter<'_>,
     shell: &Shell,
 ) -> Result<RunnerSummary, CommandError> {
     let mut progress_thread = None;
@@ -430,7 +435,7 @@ fn run_with_progress(
             RunnerEvent::Waiting { pipeline, wait } => {
                 exports.waits();
                 shell.status(
-                    Tone::Warn,
+                    StatusTone::Warn,
                     "Retrying",
                     &format!(
                         "`{}` in {}",
@@ -444,7 +449,7 @@ fn run_with_progress(
             RunnerEvent::NotRun(scenario) => {
                 not_run += 1;
                 if not_run <= NOT_RUN_SHOWN {
-                    shell.status(Tone::Warn, "Skipped", &reason(scenario));
+                    shell.status(StatusTone::Warn, "Skipped", &reason(scenario));
                 }
             }
         },
@@ -453,7 +458,7 @@ fn run_with_progress(
 
     if not_run > NOT_RUN_SHOWN {
         shell.status(
-            Tone::Warn,
+            StatusTone::Warn,
             "Skipped",
             &format!("{} more", not_run - NOT_RUN_SHOWN),
         );
@@ -483,7 +488,7 @@ fn sign_runs(
     {
         if let Some(path) = sign_outputs(root, &outcome.record, key)? {
             shell.status(
-                Tone::Good,
+                StatusTone::Good,
                 "Signed",
                 &format!(
                     "the outputs of `{}` with the key `{name}`: `{}`",
@@ -524,7 +529,7 @@ fn run_batches(
         comparison::now(),
         &mut |pipeline, notice| print_notice(pipeline, notice, shell),
     )?;
-    let mut exports = Exports::new(workspace, &options.root, selected, shell);
+    let mut exports = TelemetryExporter::new(workspace, &options.root, selected, shell);
     let summary = run_with_progress(&mut planner, &pipelines, options, args, &mut exports, shell)?;
 
     if args.rerun.is_some() && summary.category().is_none() {

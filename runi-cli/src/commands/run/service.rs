@@ -2,7 +2,7 @@
 
 use crate::error::Exit;
 use crate::render::run::batch_line;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, RunOutcome, follow_watched};
 use runi_io::StorageError;
@@ -19,7 +19,7 @@ const REPORTS: Duration = Duration::from_millis(500);
 const LOGS: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
-struct Progress {
+struct StreamReporter {
     report: StreamReport,
     has_changed: bool,
     printed: Option<Instant>,
@@ -28,9 +28,13 @@ struct Progress {
 }
 
 pub(super) fn exec(pipeline: &Pipeline, options: &RunOptions, shell: &Shell) -> Exit {
-    shell.status(Tone::Note, "Following", &format!("`{}`", pipeline.slug));
+    shell.status(
+        StatusTone::Note,
+        "Following",
+        &format!("`{}`", pipeline.slug),
+    );
 
-    let progress = RefCell::new(Progress::default());
+    let progress = RefCell::new(StreamReporter::default());
     let mut on_batch = |outcome: RunOutcome, _: Option<Duration>| {
         // Another run writes to the same table at this moment.
         if matches!(
@@ -62,7 +66,7 @@ pub(super) fn exec(pipeline: &Pipeline, options: &RunOptions, shell: &Shell) -> 
         })
 }
 
-impl Progress {
+impl StreamReporter {
     fn add(&mut self, outcome: RunOutcome, shell: &Shell) {
         let RunOutcome {
             record,

@@ -1,11 +1,11 @@
 //! `runi runs cancel`: stops a run of the cluster.
 
-use crate::cli::Global;
-use crate::cluster::Cluster;
+use crate::cli::GlobalArgs;
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::state;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::v1::run::State;
 use runi_api::v1::{CancelRunRequest, ListRunsRequest, Run};
@@ -28,10 +28,10 @@ pub(crate) struct CancelArgs {
 
 pub(super) fn exec(
     args: &CancelArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let cluster = Cluster::connect()?;
+    let cluster = ClusterSession::connect()?;
     let found = cluster.find_run(&args.run, global)?;
     let cancel = |run: &Run| {
         cluster.call(async |client| {
@@ -45,7 +45,7 @@ pub(super) fn exec(
         let runs = unfinished(&cluster, &found)?;
         runs.iter().try_for_each(|run| cancel(run).map(drop))?;
         shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Cancelled",
             &format!(
                 "{} of `{}`",
@@ -59,13 +59,17 @@ pub(super) fn exec(
     let run = cancel(&found)?;
     match run.cancelled_by.is_empty() {
         true => shell.note(&format!("`{}` had already {}", run.scenario, state(&run))),
-        false => shell.status(Tone::Good, "Cancelled", &format!("`{}`", run.scenario)),
+        false => shell.status(
+            StatusTone::Good,
+            "Cancelled",
+            &format!("`{}`", run.scenario),
+        ),
     }
     Ok(Exit::Ok)
 }
 
 /// The runs of the same scenario that have not ended. The newest come first, so none starts because the one before was cancelled.
-fn unfinished(cluster: &Cluster, like: &Run) -> Result<Vec<Run>, CommandError> {
+fn unfinished(cluster: &ClusterSession, like: &Run) -> Result<Vec<Run>, CommandError> {
     let mut request = ListRunsRequest {
         workspace: like.workspace.clone(),
         scenario: like.scenario.clone(),

@@ -1,7 +1,7 @@
 //! `runi runs logs`: prints what a run of the cluster has printed.
 
-use crate::cli::Global;
-use crate::cluster::Cluster;
+use crate::cli::GlobalArgs;
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render::run::to_text;
 use crate::shell::Shell;
@@ -23,8 +23,12 @@ pub(crate) struct LogsArgs {
     pub follow: bool,
 }
 
-pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let cluster = Cluster::connect()?;
+pub(super) fn exec(
+    args: &LogsArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let cluster = ClusterSession::connect()?;
     let id = cluster.find_run(&args.run, global)?.id;
     let request = ReadLogRequest {
         id: id.clone(),

@@ -7,12 +7,12 @@ mod ps;
 pub(super) mod trigger;
 mod why;
 
-use crate::cli::{DataFormat, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render;
 use crate::render::text::{duration, number, plural, table};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::{Args, Subcommand};
 use runi_api::json;
@@ -88,7 +88,7 @@ Examples:
 }
 
 impl RunsCommand {
-    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(super) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::Ps(args) => ps::exec(args, global, shell),
             Self::Logs(args) => logs::exec(args, global, shell),
@@ -101,7 +101,11 @@ impl RunsCommand {
     }
 }
 
-pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &RunsArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     if let Some(command) = &args.command {
         return command.exec(global, shell);
     }
@@ -177,7 +181,7 @@ pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Ex
     Ok(Exit::Ok)
 }
 
-fn list_cluster(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+fn list_cluster(args: &RunsArgs, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let page_size = u32::try_from(args.last.get()).unwrap_or(u32::MAX);
     let mut request = ListRunsRequest {
         scenario: args.scenario.clone().unwrap_or_default(),
@@ -185,7 +189,7 @@ fn list_cluster(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit,
         ..ListRunsRequest::default()
     };
 
-    let (cluster, mut runs) = (Cluster::connect()?, Vec::new());
+    let (cluster, mut runs) = (ClusterSession::connect()?, Vec::new());
     loop {
         let page = cluster.call(async |client| client.list_runs(request.clone()).await)?;
         runs.extend(page.runs.into_iter().filter(|run| {
@@ -212,7 +216,7 @@ fn list_cluster(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit,
 fn verify(log: &RunLog, shell: &Shell) -> Result<Exit, CommandError> {
     let problems = log.verify()?;
     if problems.is_empty() {
-        shell.status(Tone::Good, "Verified", "the hash chain of the log");
+        shell.status(StatusTone::Good, "Verified", "the hash chain of the log");
         return Ok(Exit::Ok);
     }
     for problem in &problems {
@@ -256,7 +260,7 @@ fn has_gaps(records: &[RunRecord], environment: &str) -> bool {
 }
 
 /// Asks the outputs of the selected scenarios which intervals they have.
-fn spans(selectors: &[String], global: &Global) -> Result<Vec<IntervalSpan>, CommandError> {
+fn spans(selectors: &[String], global: &GlobalArgs) -> Result<Vec<IntervalSpan>, CommandError> {
     let (workspace, report) = workspace::check(global)?;
     if report.has_errors() {
         return Err(CommandError::problems(
@@ -288,7 +292,11 @@ fn print_gaps(spans: &[IntervalSpan], shell: &Shell) {
     }
 }
 
-fn list_intervals(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+fn list_intervals(
+    args: &RunsArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let spans = spans(args.scenario.as_slice(), global)?;
     let row = |span: &IntervalSpan| {
         let state = match (&span.code, span.is_current) {

@@ -1,10 +1,10 @@
 //! `runi runs pause` and `runi runs resume`: stop schedules and streams of the cluster, and let them go on.
 
-use crate::cli::Global;
-use crate::cluster::Cluster;
+use crate::cli::GlobalArgs;
+use crate::cluster::ClusterSession;
 use crate::commands::runs::trigger::target;
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::v1::PauseSchedulesRequest;
 
@@ -21,7 +21,7 @@ pub(crate) struct PauseArgs {
 pub(super) fn exec(
     args: &PauseArgs,
     resume: bool,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
@@ -32,12 +32,12 @@ pub(super) fn exec(
         resume,
     };
 
-    for schedule in Cluster::connect()?
+    for schedule in ClusterSession::connect()?
         .call(async |client| client.pause_schedules(request.clone()).await)?
         .schedules
     {
         shell.status(
-            Tone::Good,
+            StatusTone::Good,
             if resume { "Resumed" } else { "Paused" },
             &format!("`{}`", schedule.scenario),
         );

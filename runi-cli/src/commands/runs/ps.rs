@@ -1,7 +1,7 @@
 //! `runi runs ps`: lists the scenarios of the cluster, how they are doing, and when they run.
 
-use crate::cli::{DataFormat, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render;
 use crate::shell::Shell;
@@ -33,9 +33,13 @@ pub(crate) struct PsArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &PsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &PsArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let (cluster, workspace) = (
-        Cluster::connect()?,
+        ClusterSession::connect()?,
         args.workspace.clone().unwrap_or_default(),
     );
     let is_wanted = |environment: &String| {

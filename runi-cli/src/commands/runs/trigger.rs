@@ -1,7 +1,7 @@
 //! `runi runs trigger`: runs scenarios of the cluster again.
 
-use crate::cli::Global;
-use crate::cluster::{Cluster, once};
+use crate::cli::GlobalArgs;
+use crate::cluster::{ClusterSession, once};
 use crate::commands::apply::started;
 use crate::error::{CommandError, Exit};
 use crate::intervals::IntervalArgs;
@@ -43,7 +43,7 @@ pub(crate) struct TriggerArgs {
 /// The workspace with this name, or that of the current directory, and the selected environment.
 pub(crate) fn target(
     name: Option<&String>,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<(String, String), CommandError> {
     let workspace = match name {
         Some(name) => name.clone(),
@@ -60,11 +60,11 @@ pub(crate) fn target(
 
 pub(super) fn exec(
     args: &TriggerArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
-    let cluster = Cluster::connect()?;
+    let cluster = ClusterSession::connect()?;
     let [start, end] = [args.intervals.start, args.intervals.end]
         .map(|time| time.map(|time| time.to_string()).unwrap_or_default());
     let (scenarios, again, accept_gaps) = (args.scenarios.clone(), args.rerun, args.accept_gaps);

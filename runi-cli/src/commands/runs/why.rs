@@ -1,7 +1,7 @@
 //! `runi runs why`: explains what has happened to a run of the cluster.
 
-use crate::cli::{DataFormat, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::{state, time, usage};
 use crate::render::text::plural;
@@ -28,8 +28,12 @@ pub(crate) struct WhyArgs {
     pub format: DataFormat,
 }
 
-pub(super) fn exec(args: &WhyArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let cluster = Cluster::connect()?;
+pub(super) fn exec(
+    args: &WhyArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let cluster = ClusterSession::connect()?;
     let run = cluster.find_run(&args.run, global)?;
     let decisions = cluster
         .call(async |client| {

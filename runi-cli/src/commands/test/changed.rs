@@ -1,7 +1,7 @@
 //! `runi test --changed-since`: finds the tests and the mutants that a branch has touched.
 
 use super::formats::TestFormat;
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::CommandError;
 use crate::shell::Shell;
 use crate::workspace;
@@ -22,7 +22,7 @@ pub(super) fn retain(
     suite: &TestSuite<'_>,
     revision: &str,
     properties: Option<PropertySettings>,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Result<(), CommandError> {
     let of_tests = |old: &TestSuite<'_>| {
         old.fingerprints(&old.tests(&TestSelection::default().with_properties(properties)))
@@ -75,11 +75,11 @@ pub(super) fn report(
 pub(super) fn known(
     root: &Path,
     revision: &str,
-    global: &Global,
+    global: &GlobalArgs,
     collect: impl FnOnce(&TestSuite<'_>) -> BTreeSet<TestFingerprint>,
 ) -> Result<BTreeSet<TestFingerprint>, CommandError> {
     let pair = DiffRequest::Since(revision.to_owned()).open(root)?;
-    let Ok((workspace, _)) = workspace::check(&Global {
+    let Ok((workspace, _)) = workspace::check(&GlobalArgs {
         files: Some(pair.base.tree),
         ..global.clone()
     }) else {

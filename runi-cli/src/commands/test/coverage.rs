@@ -5,7 +5,7 @@ use crate::cli::values::ArgValueError;
 use crate::commands::ci::{report_directory, write};
 use crate::comparison;
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_test::coverage::{CoverageKind, CoverageReport};
 use runi_test::suite::TestSuite;
@@ -27,16 +27,16 @@ pub(crate) struct CoverageArgs {
     /// Minimum coverage, overall (80) or for one kind (guard=100)
     #[arg(long, value_name = "[KIND=]PERCENT", value_parser = minimum, requires = "coverage")]
     #[arg(conflicts_with_all = ["partition", "changed_since"])]
-    pub fail_under: Vec<Minimum>,
+    pub fail_under: Vec<CoverageThreshold>,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Minimum {
+pub(crate) struct CoverageThreshold {
     kind: Option<CoverageKind>,
     percent: f64,
 }
 
-fn minimum(text: &str) -> Result<Minimum, ArgValueError> {
+fn minimum(text: &str) -> Result<CoverageThreshold, ArgValueError> {
     let (kind, percent) = match text.split_once('=') {
         None => (None, text),
         Some((name, percent)) => {
@@ -58,7 +58,7 @@ fn minimum(text: &str) -> Result<Minimum, ArgValueError> {
         .parse()
         .ok()
         .filter(|percent| (0.0..=100.0).contains(percent));
-    Ok(Minimum {
+    Ok(CoverageThreshold {
         kind,
         percent: percent.ok_or(ArgValueError::Expected("a number from 0 to 100"))?,
     })
@@ -97,7 +97,7 @@ pub(super) fn report(
     )?;
     write(&out, "index.html", &coverage.to_html(suite.workspace))?;
     shell.status(
-        Tone::Note,
+        StatusTone::Note,
         "Covered",
         &format!(
             "{total}; the reports are in {}",
@@ -106,7 +106,7 @@ pub(super) fn report(
     );
 
     let mut exit = Exit::Ok;
-    for Minimum { kind, percent } in &args.fail_under {
+    for CoverageThreshold { kind, percent } in &args.fail_under {
         let share = coverage.share(*kind);
         let of = kind.map_or_else(String::new, |kind| {
             format!(" of the kind `{}`", kind.as_str())

@@ -47,15 +47,15 @@ pub(crate) fn counts(tests: &[TestRuns]) -> String {
 }
 
 /// A test or a mutant, as JUnit and GitHub show it.
-pub(super) struct Entry {
+pub(super) struct TestReportEntry {
     pub(super) name: String,
     /// `path:line`.
     pub(super) place: String,
     pub(super) duration: Duration,
-    pub(super) problem: Option<Problem>,
+    pub(super) problem: Option<TestReportFailure>,
 }
 
-pub(super) struct Problem {
+pub(super) struct TestReportFailure {
     /// One word. [`BROKEN`] is an error in JUnit, and the others are failures.
     pub(super) kind: &'static str,
     pub(super) message: String,
@@ -65,13 +65,13 @@ pub(super) struct Problem {
 const BROKEN: &str = "broken";
 const FLAKY: &str = "flaky";
 
-impl Entry {
+impl TestReportEntry {
     fn file_and_line(&self) -> (&str, &str) {
         self.place.rsplit_once(':').unwrap_or((&self.place, "1"))
     }
 }
 
-pub(super) fn entries(tests: &[TestRuns]) -> Vec<Entry> {
+pub(super) fn entries(tests: &[TestRuns]) -> Vec<TestReportEntry> {
     let entry = |test: &TestRuns| {
         let (kind, message) = match &test.result.outcome {
             _ if test.flaky => (
@@ -92,12 +92,12 @@ pub(super) fn entries(tests: &[TestRuns]) -> Vec<Entry> {
                 "the rows differ from the expected ones".to_owned(),
             ),
         };
-        let problem = (!test.result.is_ok()).then(|| Problem {
+        let problem = (!test.result.is_ok()).then(|| TestReportFailure {
             kind,
             message,
             text: test.to_text(),
         });
-        Entry {
+        TestReportEntry {
             name: format!("{} {}", test.result.kind, test.result.name),
             place: test.result.place.clone(),
             duration: test.duration,
@@ -109,7 +109,7 @@ pub(super) fn entries(tests: &[TestRuns]) -> Vec<Entry> {
 }
 
 /// One `testsuite` for each file. `prefix` is the workspace's directory in its repository.
-pub(super) fn junit(tests: &[Entry], prefix: &str) -> String {
+pub(super) fn junit(tests: &[TestReportEntry], prefix: &str) -> String {
     let mut suites = BTreeMap::new();
     for test in tests {
         let file = xml_safe(&repository_path(prefix, test.file_and_line().0));
@@ -128,7 +128,7 @@ pub(super) fn junit(tests: &[Entry], prefix: &str) -> String {
     report.to_string().unwrap_or_default()
 }
 
-fn junit_case(test: &Entry, file: &str) -> TestCase {
+fn junit_case(test: &TestReportEntry, file: &str) -> TestCase {
     let mut status = match &test.problem {
         None => TestCaseStatus::success(),
         Some(problem) if problem.kind == BROKEN => {
@@ -157,7 +157,7 @@ fn xml_safe(text: &str) -> String {
 }
 
 /// One annotation for each test that has not passed.
-pub(super) fn github(tests: &[Entry], prefix: &str) -> String {
+pub(super) fn github(tests: &[TestReportEntry], prefix: &str) -> String {
     let mut out = String::new();
     for (test, problem) in tests
         .iter()

@@ -10,12 +10,12 @@ mod update;
 pub(super) use formats::counts;
 
 use crate::artifact;
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::diagnostic::path_and_line;
 use crate::render::text::{elapsed, plural};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use clap::Args;
 use formats::TestFormat;
@@ -56,7 +56,7 @@ pub(crate) struct TestArgs {
     #[arg(long, value_name = "FILE", requires = "artifact")]
     pub policy: Option<PathBuf>,
     #[command(flatten)]
-    pub goldens: update::UpdateArgs,
+    pub goldens: update::GoldenUpdateArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t = TestFormat::Human, value_name = "FORMAT")]
     pub format: TestFormat,
@@ -77,7 +77,11 @@ pub(crate) struct TestArgs {
     pub synthetic: properties::PropertyArgs,
 }
 
-pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &TestArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     args.synthetic.check()?;
     if args.mutation.mutants {
         return mutants::exec(args, global, shell);
@@ -103,7 +107,7 @@ fn test(
     suite: &TestSuite<'_>,
     args: &TestArgs,
     start: Instant,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let selection = TestSelection::select(suite.workspace, &args.names)?
@@ -146,9 +150,9 @@ fn test(
         .map(|(test, _)| test)
         .collect();
     let (tone, exit) = if passed.len() == tests.len() {
-        (Tone::Good, Exit::Ok)
+        (StatusTone::Good, Exit::Ok)
     } else {
-        (Tone::Bad, Exit::Problems)
+        (StatusTone::Bad, Exit::Problems)
     };
     shell.status(
         tone,
@@ -222,7 +226,7 @@ fn print(
 /// Runs all tests of an artifact. If it has errors, prints them and fails.
 pub(super) fn test_artifact(
     artifact: &Artifact,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Vec<TestResult>, CommandError> {
     let (_directory, global) = unpack(artifact, global)?;
@@ -232,11 +236,11 @@ pub(super) fn test_artifact(
 }
 
 /// Unpacks an artifact in a directory that contains nothing else, and selects it.
-fn unpack(artifact: &Artifact, global: &Global) -> Result<(TempDir, Global), CommandError> {
+fn unpack(artifact: &Artifact, global: &GlobalArgs) -> Result<(TempDir, GlobalArgs), CommandError> {
     let directory =
         tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     artifact::unpack(artifact, directory.path())?;
-    let global = Global {
+    let global = GlobalArgs {
         directory: Some(directory.path().to_owned()),
         ..global.clone()
     };
@@ -247,7 +251,7 @@ fn unpack(artifact: &Artifact, global: &Global) -> Result<(TempDir, Global), Com
 fn with_suite<T>(
     artifact: Option<&Artifact>,
     format: TestFormat,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
     work: impl FnOnce(&TestSuite<'_>) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
@@ -308,7 +312,7 @@ fn narrow(
     tests: &mut Vec<SuiteTest<'_>>,
     suite: &TestSuite<'_>,
     args: &TestArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<(), CommandError> {
     tests.retain(|test| {
@@ -321,7 +325,7 @@ fn narrow(
         changed::retain(tests, suite, revision, args.synthetic.requested(), global)
             .map_err(|error| changed::report(error, args.format, suite, shell))?;
         shell.status(
-            Tone::Note,
+            StatusTone::Note,
             "Selected",
             &format!(
                 "{} of {}; the others are unchanged",

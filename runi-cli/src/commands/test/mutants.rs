@@ -1,12 +1,12 @@
 //! `runi test --mutants`: reports the mistakes that the tests would not notice.
 
-use super::formats::{self, Entry, MARKDOWN_BYTES, Problem, TestFormat};
+use super::formats::{self, MARKDOWN_BYTES, TestFormat, TestReportEntry, TestReportFailure};
 use super::{TestArgs, changed};
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::text::elapsed;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use runi_model::text::plural;
@@ -23,7 +23,11 @@ pub(crate) struct MutantArgs {
     pub mutants: bool,
 }
 
-pub(super) fn exec(args: &TestArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &TestArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let start = Instant::now();
     super::with_suite(None, args.format, global, shell, |suite| {
         test(suite, args, start, global, shell)
@@ -34,7 +38,7 @@ fn test(
     suite: &TestSuite<'_>,
     args: &TestArgs,
     start: Instant,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let selection = TestSelection::select(suite.workspace, &args.names)?;
@@ -61,7 +65,7 @@ fn test(
                 super::print(&failed, args.format, suite.root, shell)?;
             }
             shell.status(
-                Tone::Bad,
+                StatusTone::Bad,
                 "Stopped",
                 &format!("because {tests} failed without a mutant; make `runi test` pass first"),
             );
@@ -73,7 +77,7 @@ fn test(
         mutants.keep_only(partition);
     }
     let count = mutants.count() as u64;
-    shell.status(Tone::Note, "Testing", &plural(count, "mutant"));
+    shell.status(StatusTone::Note, "Testing", &plural(count, "mutant"));
 
     let bar = if shell.shows_progress() {
         ProgressBar::new(count)
@@ -108,9 +112,9 @@ fn test(
     }
 
     let (tone, exit) = if report.is_ok() {
-        (Tone::Good, Exit::Ok)
+        (StatusTone::Good, Exit::Ok)
     } else {
-        (Tone::Bad, Exit::Problems)
+        (StatusTone::Bad, Exit::Problems)
     };
     shell.status(
         tone,
@@ -121,7 +125,7 @@ fn test(
 }
 
 /// A caught mutant is a test that passes. A survivor, and a scenario or a step without tests, is one that fails.
-fn entries(report: &MutationReport) -> Vec<Entry> {
+fn entries(report: &MutationReport) -> Vec<TestReportEntry> {
     let mutant = |mutant: &ReportedMutant, problem| {
         let ReportedMutant {
             operator,
@@ -142,7 +146,7 @@ fn entries(report: &MutationReport) -> Vec<Entry> {
             mutant.original
         );
         let name = name.split_whitespace().collect::<Vec<_>>().join(" ");
-        Entry {
+        TestReportEntry {
             name,
             place: format!("{path}:{line}"),
             duration: Duration::ZERO,
@@ -153,7 +157,7 @@ fn entries(report: &MutationReport) -> Vec<Entry> {
     let survived = |survivor: &ReportedMutant| {
         mutant(
             survivor,
-            Some(Problem {
+            Some(TestReportFailure {
                 kind: "survived",
                 message: "no test notices this change".to_owned(),
                 text: survivor.to_text(),
@@ -168,12 +172,12 @@ fn entries(report: &MutationReport) -> Vec<Entry> {
             path,
             line,
         } = untested;
-        let problem = Some(Problem {
+        let problem = Some(TestReportFailure {
             kind: "untested",
             message: format!("the {kind} has no tests"),
             text: untested.to_text(),
         });
-        Entry {
+        TestReportEntry {
             name: format!("{kind} {name}"),
             place: format!("{path}:{line}"),
             duration: Duration::ZERO,

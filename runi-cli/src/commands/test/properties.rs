@@ -2,11 +2,11 @@
 
 use super::update::{ask, can_ask};
 use super::{TestArgs, with_suite};
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
 use crate::render::text::plural;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_test::coverage::{CoverageItem, CoverageReport};
 use runi_test::properties::{ExampleProposals, PropertySettings};
@@ -54,7 +54,7 @@ impl PropertyArgs {
 
 pub(super) fn write_examples(
     args: &TestArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     with_suite(None, args.format, global, shell, |suite| {
@@ -125,7 +125,11 @@ fn write(suite: &TestSuite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, 
         ));
     }
     proposals.skipped.iter().for_each(|(scenario, reason)| {
-        shell.status(Tone::Warn, "Skipped", &format!("{scenario}: {reason}"))
+        shell.status(
+            StatusTone::Warn,
+            "Skipped",
+            &format!("{scenario}: {reason}"),
+        )
     });
     proposals
         .unreached
@@ -179,7 +183,7 @@ fn write(suite: &TestSuite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, 
         .iter()
         .try_for_each(|(file, new)| files::write(file, new))?;
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Added",
         &format!(
             "{count}; they expect what the scenarios write today, so check that this is right"

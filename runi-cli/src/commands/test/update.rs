@@ -10,7 +10,7 @@ use runi_test::suite::TestSuite;
 use std::io::IsTerminal;
 
 #[derive(Debug, Clone, Copy, Default, Args)]
-pub(crate) struct UpdateArgs {
+pub(crate) struct GoldenUpdateArgs {
     /// Show changes to goldens, and overwrite them after confirmation
     #[arg(long, group = "writes")]
     pub update: bool,
@@ -37,7 +37,7 @@ pub(super) fn ask(question: &str, shell: &Shell) -> Result<Option<String>, Comma
     Ok((read > 0).then(|| answer.trim().to_lowercase()))
 }
 
-impl UpdateArgs {
+impl GoldenUpdateArgs {
     /// Fails before any test runs.
     pub(super) fn check(self) -> Result<(), CommandError> {
         if self.review && !can_ask() {

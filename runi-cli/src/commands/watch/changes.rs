@@ -26,7 +26,7 @@ const MAX_DEBOUNCE: Duration = Duration::from_millis(100);
 /// How often a wait checks whether it should stop.
 const STOP_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) struct Changes {
+pub(super) struct FileWatcher {
     root: PathBuf,
     detector: ChangeDetector,
 }
@@ -37,7 +37,7 @@ enum ChangeDetector {
     Polling(u64),
 }
 
-impl Changes {
+impl FileWatcher {
     pub(super) fn new(root: &Path, poll: bool) -> Self {
         let detector = if !poll && let Ok(events) = EventWatcher::start(root) {
             ChangeDetector::Events(events)

@@ -2,7 +2,7 @@
 //!
 //! An event only says when to look. Two listings say what has changed, so it does not matter in which steps an editor saves.
 
-use super::changes::{Changes, walk};
+use super::changes::{FileWatcher, walk};
 use runi_test::watch::WatchedInputs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
@@ -17,16 +17,16 @@ const LONGEST: Duration = Duration::from_secs(2);
 /// The size and the time of each file, by its path in the workspace.
 type Listing = BTreeMap<String, (u64, Option<SystemTime>)>;
 
-pub(super) struct Edits {
+pub(super) struct EditTracker {
     root: PathBuf,
-    changes: Changes,
+    changes: FileWatcher,
     /// The files before the last round. So an edit during a round is found after it.
     seen: Listing,
 }
 
-impl Edits {
+impl EditTracker {
     pub(super) fn new(root: &Path, poll: bool) -> Self {
-        let changes = Changes::new(root, poll);
+        let changes = FileWatcher::new(root, poll);
         Self {
             root: root.to_owned(),
             changes,

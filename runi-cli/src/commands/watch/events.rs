@@ -5,7 +5,7 @@ use crate::commands::run::print_outcome;
 use crate::commands::test::counts;
 use crate::error::CommandError;
 use crate::render::text::{elapsed, plural};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::workspace;
 use runi_engine::run::RunOutcome;
 use runi_lang::workspace::CheckReport;
@@ -18,12 +18,12 @@ use std::time::Instant;
 /// How many changed files the text names. The others are counted.
 const NAMED: usize = 3;
 
-pub(super) struct Events<'a> {
+pub(super) struct WatchReporter<'a> {
     pub shell: &'a Shell,
     pub is_json: bool,
 }
 
-impl Events<'_> {
+impl WatchReporter<'_> {
     /// Prints `event` for programs, or calls `text` for people.
     fn print(&self, event: impl FnOnce() -> Value, text: impl FnOnce(&Shell)) {
         if self.is_json {
@@ -46,7 +46,7 @@ impl Events<'_> {
             if !names.is_empty() {
                 shell.message(&format!(
                     "\n{}",
-                    crate::shell::status_line(Tone::Note, "Changed", &names.join(", "))
+                    crate::shell::status_line(StatusTone::Note, "Changed", &names.join(", "))
                 ));
             }
         };
@@ -57,9 +57,9 @@ impl Events<'_> {
         let text = |shell: &Shell| {
             workspace::print_diagnostics(report, DiagnosticFormat::Human, "", shell);
             let tone = if report.has_errors() {
-                Tone::Bad
+                StatusTone::Bad
             } else {
-                Tone::Good
+                StatusTone::Good
             };
             shell.status(
                 tone,
@@ -105,9 +105,9 @@ impl Events<'_> {
         self.print(event, |shell| {
             shell.status(
                 if tested.is_ok() {
-                    Tone::Good
+                    StatusTone::Good
                 } else {
-                    Tone::Bad
+                    StatusTone::Bad
                 },
                 "Tested",
                 &text,
@@ -126,7 +126,7 @@ impl Events<'_> {
     pub(super) fn not_run(&self, slug: &str, message: &str) {
         self.print(
             || json!({ "event": "not_run", "slug": slug, "message": message }),
-            |shell| shell.status(Tone::Warn, "Skipped", message),
+            |shell| shell.status(StatusTone::Warn, "Skipped", message),
         );
     }
 
@@ -137,9 +137,9 @@ impl Events<'_> {
 
     pub(super) fn finished(&self, is_ok: bool) {
         let (tone, state) = if is_ok {
-            (Tone::Good, "all is well")
+            (StatusTone::Good, "all is well")
         } else {
-            (Tone::Bad, "there are problems")
+            (StatusTone::Bad, "there are problems")
         };
         self.print(
             || json!({ "event": "finished", "ok": is_ok }),

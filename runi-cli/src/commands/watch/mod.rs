@@ -6,14 +6,14 @@ mod events;
 mod runs;
 
 use super::run::{exit_when_overdue, interrupt_flag};
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::error::{CommandError, Exit};
 use crate::machine::check_threads;
 use crate::shell::Shell;
 use crate::workspace;
 use clap::Args;
-use edits::Edits;
-use events::Events;
+use edits::EditTracker;
+use events::WatchReporter;
 use runi_engine::run::RunOptions;
 use runi_lang::workspace::{CheckReport, Workspace};
 use runi_test::runs::RepeatPolicy;
@@ -56,7 +56,11 @@ pub(crate) struct WatchArgs {
 const TESTS_AT_ONCE: usize = 4;
 
 /// Runs until a signal arrives, or nobody reads its output.
-pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &WatchArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     check_threads()?;
     let root = workspace::root(global)?;
     let (workspace, report) = workspace::check(global)?;
@@ -71,16 +75,16 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
 
     let interrupt = interrupt_flag();
     exit_when_overdue(Arc::clone(&interrupt));
-    let mut watch = Watch {
+    let mut watch = WatchSession {
         args,
         global,
-        events: Events {
+        events: WatchReporter {
             shell,
             is_json: args.format == DataFormat::Json,
         },
         workspace,
         // The first round checks again, so no edit is missed.
-        edits: Edits::new(&root, args.poll),
+        edits: EditTracker::new(&root, args.poll),
         inputs: WatchedInputs::default(),
         tests: RetestTracker::new(root.clone()),
         runs: RerunTracker::default(),
@@ -104,20 +108,20 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
     Ok(Exit::Ok)
 }
 
-struct Watch<'a> {
+struct WatchSession<'a> {
     args: &'a WatchArgs,
-    global: &'a Global,
-    events: Events<'a>,
+    global: &'a GlobalArgs,
+    events: WatchReporter<'a>,
     root: PathBuf,
     workspace: Workspace,
-    edits: Edits,
+    edits: EditTracker,
     inputs: WatchedInputs,
     tests: RetestTracker,
     runs: RerunTracker,
     interrupt: Arc<AtomicBool>,
 }
 
-impl Watch<'_> {
+impl WatchSession<'_> {
     /// Returns whether the workspace is free of errors, and all tests and runs have succeeded.
     fn round(&mut self) -> Result<bool, CommandError> {
         let report = self.workspace.check(workspace::engine)?;

@@ -1,12 +1,12 @@
 //! The runs of `runi watch --run`, and what they may write without `--yes`.
 
-use super::events::Events;
-use crate::cli::Global;
+use super::events::WatchReporter;
+use crate::cli::GlobalArgs;
 use crate::commands::run::{print_swept, reason};
 use crate::comparison;
 use crate::error::CommandError;
 use crate::intervals::print_notice;
-use crate::shell::Tone;
+use crate::shell::StatusTone;
 use crate::workspace;
 use runi_engine::run::{RerunMode, RunOptions};
 use runi_engine::runner::{BackfillPlanner, IntervalRange, RunnerEvent};
@@ -73,8 +73,8 @@ pub(super) fn run(
     pipelines: &[Pipeline],
     workspace: &Workspace,
     mut options: RunOptions,
-    global: &Global,
-    events: &Events<'_>,
+    global: &GlobalArgs,
+    events: &WatchReporter<'_>,
 ) -> Result<BTreeSet<String>, CommandError> {
     let swept = sweep(&options.root, &options.connectors)?;
     print_swept(&swept, events.shell);
@@ -145,7 +145,7 @@ pub(super) fn run(
                 ms: wait.as_millis() as u64,
             };
             events.shell.status(
-                Tone::Warn,
+                StatusTone::Warn,
                 "Retrying",
                 &format!("`{}` in {wait}", pipeline.slug),
             );

@@ -12,14 +12,14 @@ const ELLIPSIS: &str = "…";
 
 /// The shown text of a file.
 #[derive(Debug)]
-pub(super) struct Excerpt {
+pub(super) struct SourceExcerpt {
     name: String,
     text: String,
     /// The primary label: its offset in `text`, and its column in the file, from 0.
     primary: Option<(usize, usize)>,
 }
 
-struct Line {
+struct ExcerptLine {
     /// The offset of the line in the file.
     start: usize,
     /// The part that is shown, as offsets in the file.
@@ -29,7 +29,7 @@ struct Line {
     at: usize,
 }
 
-impl Excerpt {
+impl SourceExcerpt {
     /// Cuts `text` around `labels`, and changes the offsets of `labels` to those in the excerpt.
     pub(super) fn new(name: &str, text: &str, labels: &mut [LabeledSpan]) -> Self {
         let ranges: Vec<(usize, usize)> = labels
@@ -46,7 +46,7 @@ impl Excerpt {
             if from > 0 {
                 shown.push_str(ELLIPSIS);
             }
-            lines.push(Line {
+            lines.push(ExcerptLine {
                 start,
                 from: start + from,
                 to: start + to,
@@ -119,7 +119,7 @@ fn shown_part(body: &str, start: usize, labels: &[(usize, usize)]) -> (usize, us
     )
 }
 
-impl SourceCode for Excerpt {
+impl SourceCode for SourceExcerpt {
     fn read_span<'a>(
         &'a self,
         span: &SourceSpan,
@@ -161,7 +161,7 @@ mod tests {
             None,
             SourceSpan::new(label.0.into(), label.1),
         )];
-        let excerpt = Excerpt::new("x", text, &mut labels);
+        let excerpt = SourceExcerpt::new("x", text, &mut labels);
         let column = excerpt.read_span(labels[0].inner(), 0, 0).unwrap().column();
         (
             excerpt.text.clone(),

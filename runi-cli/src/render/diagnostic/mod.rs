@@ -3,7 +3,7 @@
 mod excerpt;
 
 use crate::shell::Shell;
-use excerpt::Excerpt;
+use excerpt::SourceExcerpt;
 use miette::{
     GraphicalReportHandler, GraphicalTheme, LabeledSpan, SourceCode, SourceSpan, ThemeCharacters,
     ThemeStyles,
@@ -108,7 +108,7 @@ struct MietteReport {
     code: String,
     severity: miette::Severity,
     help: Option<String>,
-    source: Option<Excerpt>,
+    source: Option<SourceExcerpt>,
     labels: Vec<LabeledSpan>,
     related: Vec<MietteReport>,
 }
@@ -200,13 +200,13 @@ fn excerpt(
     place: &DiagnosticSpan,
     source: &dyn Fn(&str) -> Option<String>,
     labels: &mut [LabeledSpan],
-) -> Option<Excerpt> {
+) -> Option<SourceExcerpt> {
     let text = source(&place.path)?;
     // miette rejects the whole report if a span is outside of the text.
     let fits = labels
         .iter()
         .all(|label| label.offset() + label.len() <= text.len());
-    fits.then(|| Excerpt::new(&place.path, &text, labels))
+    fits.then(|| SourceExcerpt::new(&place.path, &text, labels))
 }
 
 /// `path:line`, or `path` if the text is not available.

@@ -21,7 +21,7 @@ const LISTED: usize = 5;
 const NAMED: usize = 3;
 
 /// A line, and more lines about it.
-struct Block {
+struct SummaryBlock {
     /// The decisions about the changes. None for a problem or a moved file.
     decisions: Vec<FindingDecision>,
     /// Blocks with a greater importance come first.
@@ -30,7 +30,7 @@ struct Block {
     details: Vec<String>,
 }
 
-impl Block {
+impl SummaryBlock {
     fn note(line: String) -> Self {
         Self {
             decisions: Vec::new(),
@@ -59,12 +59,12 @@ pub(super) fn to_text(diff: &WorkspaceDiff) -> String {
             item.path_before.as_ref()?,
             item.path_after.as_ref()?
         );
-        Some(Block::note(line))
+        Some(SummaryBlock::note(line))
     }));
     blocks.extend(
         diff.unchecked
             .iter()
-            .map(|what| Block::note(format!("  not checked: {what}"))),
+            .map(|what| SummaryBlock::note(format!("  not checked: {what}"))),
     );
 
     // Blocks of the same importance keep their order.
@@ -90,7 +90,7 @@ pub(super) fn to_text(diff: &WorkspaceDiff) -> String {
         };
         out.push_str(&format!(
             "and {} more{counts}\n",
-            hidden.iter().map(Block::count).sum::<usize>()
+            hidden.iter().map(SummaryBlock::count).sum::<usize>()
         ));
     }
 
@@ -101,10 +101,10 @@ pub(super) fn to_text(diff: &WorkspaceDiff) -> String {
 }
 
 /// Removes what does not fit: first the details of the last blocks, then the last blocks. Returns the removed blocks.
-fn shorten(blocks: &mut Vec<Block>) -> Vec<Block> {
+fn shorten(blocks: &mut Vec<SummaryBlock>) -> Vec<SummaryBlock> {
     let rows = |line: &String| line.chars().count().div_ceil(WIDTH).max(1);
     let mut left = LINES;
-    let fits = |block: &&Block| match left.checked_sub(rows(&block.line)) {
+    let fits = |block: &&SummaryBlock| match left.checked_sub(rows(&block.line)) {
         Some(rest) => {
             left = rest;
             true
@@ -139,7 +139,7 @@ fn shorten(blocks: &mut Vec<Block>) -> Vec<Block> {
 const HELP: &str = "    help: ";
 
 /// The errors of the new version, and what could not be compared.
-fn problems(diff: &WorkspaceDiff) -> Vec<Block> {
+fn problems(diff: &WorkspaceDiff) -> Vec<SummaryBlock> {
     let text = |path: &str| {
         diff.sources_after
             .get(path)
@@ -159,7 +159,7 @@ fn problems(diff: &WorkspaceDiff) -> Vec<Block> {
             path_and_line(&problem.span, &text),
             problem.message
         );
-        Block {
+        SummaryBlock {
             decisions: Vec::new(),
             importance,
             line,
@@ -175,7 +175,7 @@ fn problems(diff: &WorkspaceDiff) -> Vec<Block> {
 }
 
 /// All changes and all drift.
-fn changes(diff: &WorkspaceDiff) -> Vec<Block> {
+fn changes(diff: &WorkspaceDiff) -> Vec<SummaryBlock> {
     let locator = SpanLocator::new(diff);
 
     let mut groups: Vec<Vec<&DiffFinding>> = Vec::new();
@@ -204,7 +204,7 @@ fn changes(diff: &WorkspaceDiff) -> Vec<Block> {
         }
     }
 
-    let mut blocks: Vec<Block> = groups
+    let mut blocks: Vec<SummaryBlock> = groups
         .iter()
         .filter_map(|group| change(group, &locator))
         .collect();
@@ -219,7 +219,7 @@ fn changes(diff: &WorkspaceDiff) -> Vec<Block> {
             drift.message()
         );
         let details = vec![format!("    {}:{}", drift.path, drift.line)];
-        Block {
+        SummaryBlock {
             importance: importance(&decision),
             decisions: vec![decision],
             line,
@@ -240,7 +240,7 @@ fn is_same_change(one: &DiffFinding, other: &DiffFinding) -> bool {
 }
 
 /// A change of one or several items, with its place, whom it affects, and what to do.
-fn change(findings: &[&DiffFinding], locator: &SpanLocator<'_>) -> Option<Block> {
+fn change(findings: &[&DiffFinding], locator: &SpanLocator<'_>) -> Option<SummaryBlock> {
     let finding = findings.first()?;
     let DiffFinding {
         change, decision, ..
@@ -276,7 +276,7 @@ fn change(findings: &[&DiffFinding], locator: &SpanLocator<'_>) -> Option<Block>
         .iter()
         .map(|finding| finding.decision.clone())
         .collect();
-    Some(Block {
+    Some(SummaryBlock {
         decisions,
         importance: importance(decision),
         line,

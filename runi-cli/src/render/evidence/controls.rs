@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Framework {
+pub(crate) enum ComplianceFramework {
     /// SOC 2, Trust Services Criteria of 2017
     Soc2,
     /// ISO/IEC 27001:2022, Annex A
@@ -16,7 +16,7 @@ pub(crate) enum Framework {
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Control {
+pub(crate) struct ComplianceControl {
     pub id: &'static str,
     pub title: &'static str,
     /// Those of its exhibits.
@@ -30,8 +30,8 @@ const fn control(
     title: &'static str,
     topics: &'static [&'static str],
     unseen: &'static str,
-) -> Control {
-    Control {
+) -> ComplianceControl {
+    ComplianceControl {
         id,
         title,
         topics,
@@ -50,7 +50,7 @@ const READERS: &str = "whether anybody reads the records and acts on them";
 const OTHER_CHANGES: &str = "why a change was made, and changes of machines and of Runi itself";
 const OTHER_ERRORS: &str = "errors that no contract or check describes";
 
-const SOC2: &[Control] = &[
+const SOC2: &[ComplianceControl] = &[
     control(
         "CC6.1",
         "Logical access is restricted",
@@ -89,7 +89,7 @@ const SOC2: &[Control] = &[
     ),
 ];
 
-const ISO27001: &[Control] = &[
+const ISO27001: &[ComplianceControl] = &[
     control(
         "A.5.3",
         "Duties are segregated",
@@ -119,7 +119,7 @@ const ISO27001: &[Control] = &[
     control("A.8.32", "Changes are managed", CHANGES, OTHER_CHANGES),
 ];
 
-const HIPAA: &[Control] = &[
+const HIPAA: &[ComplianceControl] = &[
     control(
         "164.308(a)(1)(ii)(D)",
         "The activity of the system is reviewed",
@@ -152,7 +152,7 @@ const HIPAA: &[Control] = &[
     ),
 ];
 
-const GDPR: &[Control] = &[
+const GDPR: &[ComplianceControl] = &[
     control(
         "Art. 5(1)(d)",
         "Personal data is accurate",
@@ -191,7 +191,7 @@ const GDPR: &[Control] = &[
     ),
 ];
 
-impl Framework {
+impl ComplianceFramework {
     pub(super) fn title(self) -> &'static str {
         match self {
             Self::Soc2 => "SOC 2",
@@ -201,7 +201,7 @@ impl Framework {
         }
     }
 
-    pub(super) fn controls(self) -> &'static [Control] {
+    pub(super) fn controls(self) -> &'static [ComplianceControl] {
         match self {
             Self::Soc2 => SOC2,
             Self::Iso27001 => ISO27001,

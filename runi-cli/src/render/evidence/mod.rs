@@ -3,12 +3,12 @@
 mod controls;
 mod oscal;
 
-pub(crate) use controls::Framework;
+pub(crate) use controls::ComplianceFramework;
 pub(crate) use oscal::oscal;
 
 use super::cluster::time;
 use super::text::{indent, plural, table};
-use controls::Control;
+use controls::ComplianceControl;
 use runi_api::v1::{self as api, CollectEvidenceRequest, Evidence};
 use serde::Serialize;
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ const NOTICE: &str = "This is what one cluster of Runi has recorded. It is evide
 Controls that are not listed have no evidence here. Let your auditor review which evidence belongs to which control.";
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Report {
+pub(crate) struct EvidenceReport {
     title: String,
     notice: &'static str,
     /// `None` for the whole cluster.
@@ -30,12 +30,12 @@ pub(crate) struct Report {
     audit_hash: String,
     /// The number of records of the audit log that do not follow from the one before.
     pub damaged: u32,
-    pub controls: &'static [Control],
-    exhibits: Vec<Exhibit>,
+    pub controls: &'static [ComplianceControl],
+    exhibits: Vec<EvidenceExhibit>,
 }
 
 #[derive(Debug, Serialize)]
-struct Exhibit {
+struct EvidenceExhibit {
     topic: String,
     title: String,
     columns: Vec<String>,
@@ -43,7 +43,7 @@ struct Exhibit {
     gaps: Vec<String>,
 }
 
-impl Exhibit {
+impl EvidenceExhibit {
     fn table(&self) -> String {
         let columns: Vec<&str> = self.columns.iter().map(String::as_str).collect();
         if self.rows.is_empty() {
@@ -58,9 +58,9 @@ impl Exhibit {
     }
 }
 
-impl Report {
+impl EvidenceReport {
     pub(crate) fn new(
-        framework: Framework,
+        framework: ComplianceFramework,
         request: &CollectEvidenceRequest,
         evidence: Evidence,
     ) -> Self {
@@ -70,7 +70,7 @@ impl Report {
                            columns,
                            rows,
                            gaps,
-                       }| Exhibit {
+                       }| EvidenceExhibit {
             topic,
             title,
             columns,
@@ -124,7 +124,10 @@ impl Report {
         )
     }
 
-    fn exhibits_of(&self, control: &Control) -> impl Iterator<Item = (usize, &Exhibit)> {
+    fn exhibits_of(
+        &self,
+        control: &ComplianceControl,
+    ) -> impl Iterator<Item = (usize, &EvidenceExhibit)> {
         self.exhibits
             .iter()
             .enumerate()

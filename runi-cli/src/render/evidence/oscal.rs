@@ -1,6 +1,6 @@
 //! Evidence as assessment results of OSCAL. They have an observation for each control and no findings, because a finding is a judgement.
 
-use super::{Control, Exhibit, Report};
+use super::{ComplianceControl, EvidenceExhibit, EvidenceReport};
 use crate::render::text::indent;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -18,7 +18,7 @@ fn property(name: &str, value: &str) -> Value {
 }
 
 /// An id begins with a letter, and has no spaces or brackets: `Art. 5(2)` becomes `art-5-2`.
-fn token(control: &Control) -> String {
+fn token(control: &ComplianceControl) -> String {
     let id = control
         .id
         .to_lowercase()
@@ -32,12 +32,12 @@ fn token(control: &Control) -> String {
     }
 }
 
-pub(crate) fn oscal(report: &Report) -> Value {
+pub(crate) fn oscal(report: &EvidenceReport) -> Value {
     let (plan, ids): (_, Vec<String>) =
         (new_id(), report.exhibits.iter().map(|_| new_id()).collect());
 
-    let observation = |control: &Control| {
-        let evidence = |(at, exhibit): (usize, &Exhibit)| {
+    let observation = |control: &ComplianceControl| {
+        let evidence = |(at, exhibit): (usize, &EvidenceExhibit)| {
             Some(json!({ "href": format!("#{}", ids.get(at)?), "description": exhibit.summary() }))
         };
         json!({
@@ -53,7 +53,7 @@ pub(crate) fn oscal(report: &Report) -> Value {
     };
 
     // Descriptions are Markdown. In a block of code, no name can become markup.
-    let resource = |(id, exhibit): (&String, &Exhibit)| {
+    let resource = |(id, exhibit): (&String, &EvidenceExhibit)| {
         json!({
             "uuid": id,
             "title": exhibit.title,

@@ -3,6 +3,7 @@
 use super::Cluster;
 use super::tokens::two_herds;
 use serde_json::Value;
+use std::path::Path;
 
 const ROLES: &str = r#"
 owner = { members = ["@olga", "@bob", "@cy"], can = ["approve"] }
@@ -43,29 +44,7 @@ fn a_change_needs_the_approval_of_somebody_else() {
     space.replace("features/all.dsl", "out/ours.csv", "out/new.csv");
     let first = propose(&["apply"]);
     cluster.says(root, &["apply"], 1, &first);
-    cluster.expect(
-        "olga",
-        root,
-        &["cluster", "approve", &first],
-        1,
-        "somebody else has to approve it",
-    );
-    cluster.expect(
-        "dev",
-        root,
-        &["cluster", "approve", &first],
-        1,
-        "that can `approve:plans`",
-    );
-    cluster.expect("ada", root, &["cluster", "approve", &first], 2, "no change");
-    cluster.expect("ada", root, &["cluster", "approve"], 0, "0 changes");
-    cluster.expect(
-        "bob",
-        root,
-        &["cluster", "approve", &first],
-        0,
-        "has 1 of 1 approval, by bob",
-    );
+    check_who_may_approve(&cluster, root, &first);
 
     space.replace("herds/team.herd", "required = 0", "required = 1");
     let second = propose(&["apply"]);
@@ -138,6 +117,14 @@ fn a_change_needs_the_approval_of_somebody_else() {
     );
     cluster.says(root, &["cluster", "audit"], 0, &record);
 
+    check_evidence(&cluster, root, &second);
+    let last = propose(&["cluster", "rollback"]);
+    cluster.text(root, &["cluster", "auth", "remove", "olga"]);
+    cluster.expect("bob", root, &["cluster", "approve", &last], 2, "no change");
+    check_who_may_export_evidence(&cluster, root);
+}
+
+fn check_evidence(cluster: &Cluster, root: &Path, second: &str) {
     let export = |options: &[&str]| -> Value {
         serde_json::from_str(
             &cluster.text(
@@ -196,9 +183,9 @@ fn a_change_needs_the_approval_of_somebody_else() {
         0,
         all["audit_hash"].as_str().unwrap(),
     );
-    let last = propose(&["cluster", "rollback"]);
-    cluster.text(root, &["cluster", "auth", "remove", "olga"]);
-    cluster.expect("bob", root, &["cluster", "approve", &last], 2, "no change");
+}
+
+fn check_who_may_export_evidence(cluster: &Cluster, root: &Path) {
     cluster.expect(
         "bob",
         root,
@@ -240,6 +227,32 @@ fn a_change_needs_the_approval_of_somebody_else() {
                 .split(|c: char| !c.is_alphanumeric())
                 .any(|word| word == "ada"),
         "{own}"
+    );
+}
+
+fn check_who_may_approve(cluster: &Cluster, root: &Path, first: &str) {
+    cluster.expect(
+        "olga",
+        root,
+        &["cluster", "approve", first],
+        1,
+        "somebody else has to approve it",
+    );
+    cluster.expect(
+        "dev",
+        root,
+        &["cluster", "approve", first],
+        1,
+        "that can `approve:plans`",
+    );
+    cluster.expect("ada", root, &["cluster", "approve", first], 2, "no change");
+    cluster.expect("ada", root, &["cluster", "approve"], 0, "0 changes");
+    cluster.expect(
+        "bob",
+        root,
+        &["cluster", "approve", first],
+        0,
+        "has 1 of 1 approval, by bob",
     );
 }
 

@@ -11,7 +11,7 @@ echo "$RUNI_NODE $RUNI_CORES $RUNI_MEMORY_MB $RUNI_HERD $RUNI_LABELS" >> added
 cat > token
 until [ -e go ]; do sleep 0.1; done
 "$1" cluster join --agent token --name other --state other 2> refused && exit 1
-"$1" agent --join token --name "$RUNI_NODE" --state "$RUNI_NODE" --data "$2" --label zone=eu > "$RUNI_NODE.log" 2>&1 &
+"$1" cluster agent --join token --name "$RUNI_NODE" --state "$RUNI_NODE" --data "$2" --label zone=eu > "$RUNI_NODE.log" 2>&1 &
 "#;
 
 /// A directory for the files of the commands.

@@ -6,6 +6,7 @@ use crate::support::Space;
 use runi_api::Credentials;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Instant;
 
@@ -103,32 +104,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     ["ada", "bob", "cat", "dan", "eve"]
         .iter()
         .for_each(|name| cluster.add_account(root, name));
-    assert!(cluster.page("bob", "").1.contains("1 row quarantined"));
-    assert!(
-        cluster
-            .page("bob", "quarantine.html")
-            .1
-            .contains("quarantined 1 row in 1 scenario")
-    );
-    let last: Value = serde_json::from_str(&cluster.text(
-        root,
-        &["cluster", "catalog", "out/ours.csv", "--format", "json"],
-    ))
-    .unwrap();
-    let last = format!("run-{}.html", last["runs"][0]["id"].as_str().unwrap());
-    // The examples are stored a moment after the run has ended.
-    let start = Instant::now();
-    while !cluster.page("bob", &last).1.contains("three") {
-        assert!(start.elapsed() < TIMEOUT, "the page has no example");
-    }
-    let (status, page) = cluster.page("dan", &last);
-    assert!(status == 200 && !page.contains("three"), "{page}");
-    assert!(
-        cluster
-            .page("bob", "cost.html?by=dataset")
-            .1
-            .contains("out/ours.csv")
-    );
+    check_quarantine_pages(&cluster, root);
     space.replace("contracts/row.contract", "1.0.0", "1.0.1");
     cluster.text(root, &["apply", "--wait"]);
     space.write("data/rows.csv", "id\none\n");
@@ -138,45 +114,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
             .status
             .success()
     );
-    cluster.expect(
-        "bob",
-        root,
-        &[
-            "cluster",
-            "catalog",
-            "out/ours.csv",
-            "--annotate",
-            "why=<b>No ids",
-        ],
-        0,
-        "Stored",
-    );
-    cluster.expect(
-        "bob",
-        root,
-        &[
-            "cluster",
-            "catalog",
-            "out/ours.csv",
-            "--annotate",
-            "a b=text",
-        ],
-        2,
-        "known-issue",
-    );
-    cluster.expect(
-        "cat",
-        root,
-        &[
-            "cluster",
-            "catalog",
-            "out/ours.csv",
-            "--annotate",
-            "why=text",
-        ],
-        1,
-        "`write:annotations`",
-    );
+    check_who_may_annotate(&cluster, root);
 
     let describe = |account, place| {
         serde_json::from_str::<Value>(
@@ -230,12 +168,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
         describe("bob", input)["details"]["dataset"]["place"],
         "data/rows.csv"
     );
-    let id = |dataset: &Value| {
-        dataset["details"]["dataset"]["id"]
-            .as_str()
-            .unwrap()
-            .to_owned()
-    };
+
     let text = cluster.text(
         root,
         &["cluster", "catalog", &id(&theirs), "--format", "json"],
@@ -249,11 +182,104 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
         "no dataset",
     );
 
+    check_run_pagination(&cluster, &ours);
+
+    check_page_visibility(&cluster, &ours, &theirs);
+
+    cluster.expect(
+        "bob",
+        root,
+        &["cluster", "catalog", "out/ours.csv", "--annotate", "why="],
+        0,
+        "Removed",
+    );
+    assert!(describe("bob", "out/ours.csv")["details"]["annotations"].is_null());
+    cluster.expect(
+        "bob",
+        root,
+        &["cluster", "audit", "--herd", "team"],
+        0,
+        "removed the annotation `why` of `out/ours.csv`",
+    );
+}
+
+fn check_quarantine_pages(cluster: &Cluster, root: &Path) {
+    assert!(cluster.page("bob", "").1.contains("1 row quarantined"));
+    assert!(
+        cluster
+            .page("bob", "quarantine.html")
+            .1
+            .contains("quarantined 1 row in 1 scenario")
+    );
+    let last: Value = serde_json::from_str(&cluster.text(
+        root,
+        &["cluster", "catalog", "out/ours.csv", "--format", "json"],
+    ))
+    .unwrap();
+    let last = format!("run-{}.html", last["runs"][0]["id"].as_str().unwrap());
+    // The examples are stored a moment after the run has ended.
+    let start = Instant::now();
+    while !cluster.page("bob", &last).1.contains("three") {
+        assert!(start.elapsed() < TIMEOUT, "the page has no example");
+    }
+    let (status, page) = cluster.page("dan", &last);
+    assert!(status == 200 && !page.contains("three"), "{page}");
+    assert!(
+        cluster
+            .page("bob", "cost.html?by=dataset")
+            .1
+            .contains("out/ours.csv")
+    );
+}
+
+fn check_who_may_annotate(cluster: &Cluster, root: &Path) {
+    cluster.expect(
+        "bob",
+        root,
+        &[
+            "cluster",
+            "catalog",
+            "out/ours.csv",
+            "--annotate",
+            "why=<b>No ids",
+        ],
+        0,
+        "Stored",
+    );
+    cluster.expect(
+        "bob",
+        root,
+        &[
+            "cluster",
+            "catalog",
+            "out/ours.csv",
+            "--annotate",
+            "a b=text",
+        ],
+        2,
+        "known-issue",
+    );
+    cluster.expect(
+        "cat",
+        root,
+        &[
+            "cluster",
+            "catalog",
+            "out/ours.csv",
+            "--annotate",
+            "why=text",
+        ],
+        1,
+        "`write:annotations`",
+    );
+}
+
+fn check_run_pagination(cluster: &Cluster, ours: &Value) {
     let Credentials { address, token, .. } = cluster.own_credentials();
     let runs = |query: &str| {
         let address = format!(
             "https://{address}/v1/datasets/{}/runs?page_size=2{query}",
-            id(&ours)
+            id(ours)
         );
         serde_json::from_str::<Value>(
             &send(
@@ -272,10 +298,11 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
         runs("")["nextPageToken"].as_str().unwrap()
     ));
     assert_eq!(older, json!({ "runs": [ours["runs"][2]] }));
+}
 
+fn check_page_visibility(cluster: &Cluster, ours: &Value, theirs: &Value) {
     let run = format!("run-{}.html", ours["runs"][0]["id"].as_str().unwrap());
-    let [dataset, columns] =
-        ["dataset", "columns"].map(|kind| format!("{kind}-{}.html", id(&ours)));
+    let [dataset, columns] = ["dataset", "columns"].map(|kind| format!("{kind}-{}.html", id(ours)));
     let page = cluster.page("bob", &dataset).1;
     for part in [
         "Failed",
@@ -304,7 +331,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
             status == 200
                 && !page.contains("theirs")
                 && !page.contains("@ada")
-                && !page.contains(&id(&theirs)),
+                && !page.contains(&id(theirs)),
             "{name}: {page}"
         );
         let (status, page) = cluster.page("eve", name);
@@ -333,22 +360,6 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
             .page("ada", "index.html?health=good&page=99")
             .1
             .contains("0 datasets")
-    );
-
-    cluster.expect(
-        "bob",
-        root,
-        &["cluster", "catalog", "out/ours.csv", "--annotate", "why="],
-        0,
-        "Removed",
-    );
-    assert!(describe("bob", "out/ours.csv")["details"]["annotations"].is_null());
-    cluster.expect(
-        "bob",
-        root,
-        &["cluster", "audit", "--herd", "team"],
-        0,
-        "removed the annotation `why` of `out/ours.csv`",
     );
 }
 
@@ -460,4 +471,11 @@ fn other_sites_and_other_users_get_no_page() {
     );
     cluster.kill("one");
     assert_eq!(status(&local, &[]), 502);
+}
+
+fn id(dataset: &Value) -> String {
+    dataset["details"]["dataset"]["id"]
+        .as_str()
+        .unwrap()
+        .to_owned()
 }

@@ -169,6 +169,10 @@ fn only_good_commits_of_a_branch_are_applied() {
     cluster.text(root, &["cluster", "secret", "remove", "team/git"]);
     sync(4, "its secret was removed");
 
+    check_unsafe_settings_are_rejected(&cluster, root);
+}
+
+fn check_unsafe_settings_are_rejected(cluster: &Cluster, root: &Path) {
     for (url, option, part) in [
         ("ext::sh -c id", "--branch=main", "looks like"),
         ("--upload-pack=id", "--branch=main", "looks like"),
@@ -265,6 +269,52 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
         "follows no branch",
     );
 
+    check_commits_cannot_bypass_the_policy(&cluster, &space);
+
+    space.replace(FEATURE, "out/ours.csv", "out/new.csv");
+    let head = space.commit("another output");
+    let id = super::approvals::id(&cluster.says(
+        root,
+        &["cluster", "gitops", "sync"],
+        1,
+        "the herd `team` has 0 of 1",
+    ));
+    cluster.expect(
+        "a",
+        root,
+        &["cluster", "approve", &id],
+        1,
+        "somebody else has to approve it",
+    );
+    cluster.expect("bob", root, &["cluster", "approve", &id], 0, &head);
+    cluster.wait_for(root, &["cluster", "gitops", "list"], |text| {
+        text.contains(&format!("applied  {}", &head[..12]))
+    });
+    assert_eq!(cluster.releases(root), 2);
+    let evidence = cluster.says(
+        root,
+        &[
+            "cluster",
+            "evidence",
+            "--framework",
+            "soc2",
+            "--format",
+            "json",
+        ],
+        0,
+        "the branch, as bot",
+    );
+    assert!(
+        evidence.contains(&format!("\"{head} of http://")),
+        "{evidence}"
+    );
+
+    check_approvals_after_a_rollback(&cluster, &space);
+}
+
+fn check_commits_cannot_bypass_the_policy(cluster: &Cluster, space: &Space) {
+    let root = space.root();
+
     // This commit has an empty plan, and its policy counts nevertheless.
     space.write(
         "Runi.toml",
@@ -304,44 +354,10 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
         "`@eve` does not own",
     );
     git(root, &["reset", "-q", "--hard", "HEAD~2"]);
+}
 
-    space.replace(FEATURE, "out/ours.csv", "out/new.csv");
-    let head = space.commit("another output");
-    let id = super::approvals::id(&cluster.says(
-        root,
-        &["cluster", "gitops", "sync"],
-        1,
-        "the herd `team` has 0 of 1",
-    ));
-    cluster.expect(
-        "a",
-        root,
-        &["cluster", "approve", &id],
-        1,
-        "somebody else has to approve it",
-    );
-    cluster.expect("bob", root, &["cluster", "approve", &id], 0, &head);
-    cluster.wait_for(root, &["cluster", "gitops", "list"], |text| {
-        text.contains(&format!("applied  {}", &head[..12]))
-    });
-    assert_eq!(cluster.releases(root), 2);
-    let evidence = cluster.says(
-        root,
-        &[
-            "cluster",
-            "evidence",
-            "--framework",
-            "soc2",
-            "--format",
-            "json",
-        ],
-        0,
-        "the branch, as bot",
-    );
-    assert!(
-        evidence.contains(&format!("\"{head} of http://")),
-        "{evidence}"
-    );
+fn check_approvals_after_a_rollback(cluster: &Cluster, space: &Space) {
+    let root = space.root();
 
     // After a rollback, the commit has its author again.
     let rollback =

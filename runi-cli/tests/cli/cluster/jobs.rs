@@ -155,27 +155,7 @@ Scenario: copy
     cluster.expect("ola", root, &erase[..6], 0, "add `--yes`");
     assert_eq!(rows(), [2, 2, 2]);
 
-    // While the erasure waits for the node, a later run must not come first.
-    cluster.text(root, &["cluster", "drain", "one"]);
-    let mut command = cluster.command(root, &erase);
-    let erasure = command
-        .env("RUNI_CLUSTER", cluster.account("ola"))
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    cluster.wait_for(root, &["runs", "--cluster"], |runs| {
-        runs.contains("waiting")
-    });
-    cluster.text(root, &["runs", "trigger", "copy"]);
-    cluster.text(root, &["cluster", "drain", "one", "--undo"]);
-    let output = erasure.wait_with_output().unwrap();
-    assert!(
-        output.status.success() && errors(&output).contains("Erased 3 rows"),
-        "{}",
-        errors(&output)
-    );
-    assert!(String::from_utf8_lossy(&output.stdout).contains("other herds: `other`"));
+    erase_while_a_later_run_waits(&cluster, root, &erase);
     assert_eq!(rows(), [1, 1, 1]);
     cluster.wait_for(root, &["runs", "ps"], |scenarios| {
         scenarios.matches("succeeded").count() == 2
@@ -198,6 +178,34 @@ Scenario: copy
             .1
             .contains("Examples of quarantined rows")
     );
+    check_erasure_records(&cluster, root);
+}
+
+fn erase_while_a_later_run_waits(cluster: &Cluster, root: &Path, erase: &[&str]) {
+    // While the erasure waits for the node, a later run must not come first.
+    cluster.text(root, &["cluster", "drain", "one"]);
+    let mut command = cluster.command(root, erase);
+    let erasure = command
+        .env("RUNI_CLUSTER", cluster.account("ola"))
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    cluster.wait_for(root, &["runs", "--cluster"], |runs| {
+        runs.contains("waiting")
+    });
+    cluster.text(root, &["runs", "trigger", "copy"]);
+    cluster.text(root, &["cluster", "drain", "one", "--undo"]);
+    let output = erasure.wait_with_output().unwrap();
+    assert!(
+        output.status.success() && errors(&output).contains("Erased 3 rows"),
+        "{}",
+        errors(&output)
+    );
+    assert!(String::from_utf8_lossy(&output.stdout).contains("other herds: `other`"));
+}
+
+fn check_erasure_records(cluster: &Cluster, root: &Path) {
     cluster.expect(
         "ola",
         root,

@@ -8,6 +8,7 @@ use super::usage::sum;
 use super::{Cluster, SERVER};
 use prost_types::Timestamp;
 use serde_json::Value;
+use std::path::Path;
 use std::time::SystemTime;
 
 const HOUR: i64 = 60 * MINUTE;
@@ -118,53 +119,57 @@ fn each_time_gets_one_run_while_two_servers_believe_that_they_lead() {
             cluster.wait_for_leader(root, &successor);
             wait_for_next(&cluster, 5);
 
-            let scheduled = |scenario: &str| {
-                let runs: Vec<Value> = serde_json::from_str(
-                    &cluster.text(root, &["runs", "--cluster", scenario, "--format", "json"]),
-                )
-                .unwrap();
-                let mut runs = Vec::from_iter(
-                    runs.into_iter()
-                        .filter(|run| run["startedBy"] == "its schedule"),
-                );
-                runs.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));
-                runs
-            };
-            let (cancels, skips) = (scheduled("cancels"), scheduled("skips"));
-            let each = |runs: &[Value], field: &str| {
-                Vec::from_iter(
-                    runs.iter()
-                        .map(|run| run[field].as_str().unwrap().to_owned()),
-                )
-            };
-            assert_eq!(
-                each(&cancels, "due"),
-                [1, 2, 3, 4].map(|hour| Timestamp {
-                    seconds: first + hour * HOUR,
-                    nanos: 0
-                }
-                .to_string())
-            );
-            assert_eq!(
-                each(&cancels, "state"),
-                ["CANCELLED", "CANCELLED", "CANCELLED", "WAITING"]
-            );
-            assert_eq!(
-                each(&skips, "state"),
-                ["WAITING", "SKIPPED", "SKIPPED", "SKIPPED"]
-            );
-            // Each end is counted once, also those of the two runs of `runi apply`. The server that answers may be a moment behind.
-            eventually("the counts", || {
-                let metrics = Some(cluster.metrics())
-                    .filter(|metrics| metrics.contains("runi_runs_total"))?;
-                let count = |state: &str| {
-                    sum(
-                        &metrics,
-                        &["runi_runs_total", &format!("state=\"{state}\"")],
-                    )
-                };
-                (["cancelled", "skipped"].map(count) == [5.0, 3.0]).then_some(())
-            });
+            check_each_tick_has_one_run(&cluster, root, first);
         },
     );
+}
+
+fn check_each_tick_has_one_run(cluster: &Cluster, root: &Path, first: i64) {
+    let scheduled = |scenario: &str| {
+        let runs: Vec<Value> = serde_json::from_str(
+            &cluster.text(root, &["runs", "--cluster", scenario, "--format", "json"]),
+        )
+        .unwrap();
+        let mut runs = Vec::from_iter(
+            runs.into_iter()
+                .filter(|run| run["startedBy"] == "its schedule"),
+        );
+        runs.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));
+        runs
+    };
+    let (cancels, skips) = (scheduled("cancels"), scheduled("skips"));
+    let each = |runs: &[Value], field: &str| {
+        Vec::from_iter(
+            runs.iter()
+                .map(|run| run[field].as_str().unwrap().to_owned()),
+        )
+    };
+    assert_eq!(
+        each(&cancels, "due"),
+        [1, 2, 3, 4].map(|hour| Timestamp {
+            seconds: first + hour * HOUR,
+            nanos: 0
+        }
+        .to_string())
+    );
+    assert_eq!(
+        each(&cancels, "state"),
+        ["CANCELLED", "CANCELLED", "CANCELLED", "WAITING"]
+    );
+    assert_eq!(
+        each(&skips, "state"),
+        ["WAITING", "SKIPPED", "SKIPPED", "SKIPPED"]
+    );
+    // Each end is counted once, also those of the two runs of `runi apply`. The server that answers may be a moment behind.
+    eventually("the counts", || {
+        let metrics =
+            Some(cluster.metrics()).filter(|metrics| metrics.contains("runi_runs_total"))?;
+        let count = |state: &str| {
+            sum(
+                &metrics,
+                &["runi_runs_total", &format!("state=\"{state}\"")],
+            )
+        };
+        (["cancelled", "skipped"].map(count) == [5.0, 3.0]).then_some(())
+    });
 }

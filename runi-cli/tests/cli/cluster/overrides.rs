@@ -2,7 +2,9 @@
 
 use super::Cluster;
 use super::tokens::two_herds;
+use crate::support::Space;
 use serde_json::Value;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 pub(super) fn in_seconds(seconds: u64) -> String {
@@ -52,20 +54,6 @@ fn an_override_reaches_the_runs_until_it_ends() {
         space.text("out/ours.csv")
     };
 
-    cluster.says(
-        root,
-        &[
-            "cluster", "config", "set", "least", "many", "--until", &until,
-        ],
-        2,
-        "which has the type `int64`",
-    );
-    cluster.says(
-        root,
-        &["cluster", "config", "set", "lest", "2", "--until", &until],
-        2,
-        "the workspace has `least`, `place`, `result`",
-    );
     set(
         "dev",
         "lest",
@@ -81,6 +69,49 @@ fn an_override_reaches_the_runs_until_it_ends() {
     set("dev", "theirs.cpu", "1", 2, "there is no scenario");
     set("dev", "result", "mine", 1, "no role of the herd `other`");
     set("rita", "least", "6", 1, "`apply:scenarios`");
+    check_invalid_overrides(&cluster, root, &until);
+
+    set("dev", "place", "spare", 0, "Set");
+    set("dev", "least", "6", 0, "Set");
+    set("dev", "ours.memory", "700MiB", 0, "Set");
+    assert_eq!(rows(), "id\n6\n");
+    check_overrides_are_reported(&cluster, root, &until);
+
+    space.replace("features/all.dsl", "${place}/rows.csv", "data/rows.csv");
+    cluster.says(
+        root,
+        &["apply"],
+        1,
+        "a scenario changes only while the override lasts",
+    );
+    space.replace("Runi.toml", "least = 1", "most = 1");
+    space.replace("features/all.dsl", "$least", "$most");
+    cluster.says(
+        root,
+        &["apply"],
+        1,
+        "an override does not fit this version: there is no variable `least`",
+    );
+
+    end_overrides(&cluster, root);
+    assert_eq!(rows(), "id\n1\n");
+}
+
+fn check_invalid_overrides(cluster: &Cluster, root: &Path, until: &str) {
+    cluster.says(
+        root,
+        &[
+            "cluster", "config", "set", "least", "many", "--until", until,
+        ],
+        2,
+        "which has the type `int64`",
+    );
+    cluster.says(
+        root,
+        &["cluster", "config", "set", "lest", "2", "--until", until],
+        2,
+        "the workspace has `least`, `place`, `result`",
+    );
     cluster.says(
         root,
         &[
@@ -95,11 +126,9 @@ fn an_override_reaches_the_runs_until_it_ends() {
         2,
         "in the future",
     );
+}
 
-    set("dev", "place", "spare", 0, "Set");
-    set("dev", "least", "6", 0, "Set");
-    set("dev", "ours.memory", "700MiB", 0, "Set");
-    assert_eq!(rows(), "id\n6\n");
+fn check_overrides_are_reported(cluster: &Cluster, root: &Path, until: &str) {
     cluster.says(
         root,
         &["runs", "why", "ours"],
@@ -130,23 +159,9 @@ fn an_override_reaches_the_runs_until_it_ends() {
             .1
             .contains("least")
     );
+}
 
-    space.replace("features/all.dsl", "${place}/rows.csv", "data/rows.csv");
-    cluster.says(
-        root,
-        &["apply"],
-        1,
-        "a scenario changes only while the override lasts",
-    );
-    space.replace("Runi.toml", "least = 1", "most = 1");
-    space.replace("features/all.dsl", "$least", "$most");
-    cluster.says(
-        root,
-        &["apply"],
-        1,
-        "an override does not fit this version: there is no variable `least`",
-    );
-
+fn end_overrides(cluster: &Cluster, root: &Path) {
     cluster.expect(
         "rita",
         root,
@@ -183,7 +198,6 @@ fn an_override_reaches_the_runs_until_it_ends() {
     cluster.wait_for(root, &["cluster", "config", "list"], |text| {
         !text.contains("place")
     });
-    assert_eq!(rows(), "id\n1\n");
 }
 
 #[test]
@@ -337,6 +351,26 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
         ),
         ("out/moved.csv 3", 1, 2)
     );
+    check_dashboard_follows_overrides(&cluster, &space);
+
+    // The declared places know nothing of the runs that went elsewhere.
+    ["to", "from"]
+        .iter()
+        .for_each(|name| drop(cluster.text(root, &["cluster", "config", "unset", name])));
+    assert_eq!(
+        (
+            listed().as_str(),
+            runs("out/ours.csv"),
+            runs(&input("out/ours.csv"))
+        ),
+        ("out/ours.csv 2", 2, 1)
+    );
+    assert!(cluster.page("rita", "").1.contains("<b>1</b> Good"));
+}
+
+fn check_dashboard_follows_overrides(cluster: &Cluster, space: &Space) {
+    let root = space.root();
+
     let page = cluster.page("rita", "").1;
     assert!(
         ["out/moved.csv", "spare/rows.csv", "<b>1</b> Good"]
@@ -358,20 +392,6 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
             .success()
     );
     assert!(cluster.page("rita", "").1.contains("<b>1</b> Failed"));
-
-    // The declared places know nothing of the runs that went elsewhere.
-    ["to", "from"]
-        .iter()
-        .for_each(|name| drop(cluster.text(root, &["cluster", "config", "unset", name])));
-    assert_eq!(
-        (
-            listed().as_str(),
-            runs("out/ours.csv"),
-            runs(&input("out/ours.csv"))
-        ),
-        ("out/ours.csv 2", 2, 1)
-    );
-    assert!(cluster.page("rita", "").1.contains("<b>1</b> Good"));
 }
 
 #[test]

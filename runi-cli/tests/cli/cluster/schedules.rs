@@ -180,50 +180,7 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
             [succeeded(2), succeeded(2)]
         );
 
-        // A day without data is late, but has not drifted.
-        let file = format!("data/{}.csv", day[3]);
-        let rows = space.text(&file);
-        std::fs::remove_file(space.path(&file)).unwrap();
-        set(4, 9);
-        cluster.wait_for(root, &["runs", "--cluster"], |runs| runs.contains("failed"));
-        cluster.wait_for(
-            root,
-            &["runs", "ps", "--schedules", "--format", "json"],
-            |text| text.matches("lateSeconds").count() == 1,
-        );
-        let late = cluster.run(root, &["runs", "ps", "--late", "--format", "json"]);
-        let (code, late) = (
-            late.status.code(),
-            list(&String::from_utf8_lossy(&late.stdout)),
-        );
-        assert!(
-            code == Some(1)
-                && late.len() == 1
-                && late[0]["lateSeconds"].as_i64().unwrap() >= 2 * HOUR + 1790,
-            "{late:?}"
-        );
-        assert!(
-            late[0]["reason"].as_str().unwrap().contains(&file),
-            "{late:?}"
-        );
-        assert_eq!(cluster.text(root, &["plan"]).trim(), "");
-        space.write(&file, rows);
-        cluster.text(
-            root,
-            &[
-                "runs",
-                "trigger",
-                "load",
-                "--start",
-                &day[3].to_string(),
-                "--wait",
-            ],
-        );
-        cluster.wait_for(
-            root,
-            &["runs", "ps", "--schedules", "--format", "json"],
-            |text| !text.contains("lateSeconds"),
-        );
+        check_a_missing_day_is_late(&cluster, &space, &day, set);
 
         // Another time alone runs nothing, and a pause stays.
         cluster.text(root, &["runs", "pause", "load"]);
@@ -254,6 +211,60 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
             "{total}"
         );
     });
+}
+
+fn check_a_missing_day_is_late(
+    cluster: &Cluster,
+    space: &Space,
+    day: &[Interval],
+    set: impl Fn(usize, i64),
+) {
+    let root = space.root();
+
+    // A day without data is late, but has not drifted.
+    let file = format!("data/{}.csv", day[3]);
+    let rows = space.text(&file);
+    std::fs::remove_file(space.path(&file)).unwrap();
+    set(4, 9);
+    cluster.wait_for(root, &["runs", "--cluster"], |runs| runs.contains("failed"));
+    cluster.wait_for(
+        root,
+        &["runs", "ps", "--schedules", "--format", "json"],
+        |text| text.matches("lateSeconds").count() == 1,
+    );
+    let late = cluster.run(root, &["runs", "ps", "--late", "--format", "json"]);
+    let (code, late) = (
+        late.status.code(),
+        list(&String::from_utf8_lossy(&late.stdout)),
+    );
+    assert!(
+        code == Some(1)
+            && late.len() == 1
+            && late[0]["lateSeconds"].as_i64().unwrap() >= 2 * HOUR + 1790,
+        "{late:?}"
+    );
+    assert!(
+        late[0]["reason"].as_str().unwrap().contains(&file),
+        "{late:?}"
+    );
+    assert_eq!(cluster.text(root, &["plan"]).trim(), "");
+    space.write(&file, rows);
+    cluster.text(
+        root,
+        &[
+            "runs",
+            "trigger",
+            "load",
+            "--start",
+            &day[3].to_string(),
+            "--wait",
+        ],
+    );
+    cluster.wait_for(
+        root,
+        &["runs", "ps", "--schedules", "--format", "json"],
+        |text| !text.contains("lateSeconds"),
+    );
 }
 
 #[test]
@@ -312,51 +323,9 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     );
     assert_eq!(followed(), both);
 
-    for (arguments, message) in [
-        (
-            &["total", "--start", &one][..],
-            "no selected scenario has an `@interval`",
-        ),
-        (&["load", "--start", "2999-01-01"], "has not ended yet"),
-        (
-            &["load", "--start", &two, "--end", &one],
-            "is after `--end`",
-        ),
-        (&["load", "--start", "1990-01-01"], "more than 1000 runs"),
-    ] {
-        let refused = cluster.run(root, &[&["runs", "trigger"], arguments].concat());
-        assert!(
-            refused.status.code() == Some(2) && errors(&refused).contains(message),
-            "{}",
-            errors(&refused)
-        );
-    }
+    check_invalid_backfills(&cluster, root, &one, &two);
 
-    // A backfill that waits survives a new version, and can be cancelled as a whole.
-    cluster.text(root, &["cluster", "drain", "one"]);
-    cluster.text(
-        root,
-        &["runs", "trigger", "by-hand", "--start", &one, "--end", &two],
-    );
-    space.replace("features/days.dsl", "out/days/", "out/new/");
-    cluster.text(root, &["apply"]);
-    cluster.text(
-        root,
-        &[
-            "runs",
-            "trigger",
-            "load",
-            "--start",
-            "2020-01-01",
-            "--end",
-            "2020-01-03",
-        ],
-    );
-    assert!(errors(&cluster.run(root, &["runs", "cancel", "load", "--all"])).contains("3 runs"));
-    cluster.text(root, &["cluster", "drain", "one", "--undo"]);
-    cluster.wait_for(root, &["runs", "ps"], |_| {
-        space.exists(&format!("out/new/{one}.csv")) && space.exists(&format!("out/new/{two}.csv"))
-    });
+    check_a_waiting_backfill(&cluster, &space, &one, &two);
 
     // A first schedule runs nothing. A day that is done does not show that a new version works.
     cluster.wait_for_row(&space, &two);
@@ -385,6 +354,65 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     ["rita", "gus", "eve"]
         .iter()
         .for_each(|name| cluster.add_account(root, name));
+    check_who_may_pause(&cluster, root);
+    let audit = cluster.text(root, &["cluster", "audit", "--herd", "team"]);
+    assert!(
+        audit.contains("paused copy of `team`")
+            && audit.contains(&format!("from {one} to {one} again")),
+        "{audit}"
+    );
+}
+
+fn check_invalid_backfills(cluster: &Cluster, root: &Path, one: &str, two: &str) {
+    for (arguments, message) in [
+        (
+            &["total", "--start", one][..],
+            "no selected scenario has an `@interval`",
+        ),
+        (&["load", "--start", "2999-01-01"], "has not ended yet"),
+        (&["load", "--start", two, "--end", one], "is after `--end`"),
+        (&["load", "--start", "1990-01-01"], "more than 1000 runs"),
+    ] {
+        let refused = cluster.run(root, &[&["runs", "trigger"], arguments].concat());
+        assert!(
+            refused.status.code() == Some(2) && errors(&refused).contains(message),
+            "{}",
+            errors(&refused)
+        );
+    }
+}
+
+fn check_a_waiting_backfill(cluster: &Cluster, space: &Space, one: &str, two: &str) {
+    let root = space.root();
+
+    // A backfill that waits survives a new version, and can be cancelled as a whole.
+    cluster.text(root, &["cluster", "drain", "one"]);
+    cluster.text(
+        root,
+        &["runs", "trigger", "by-hand", "--start", one, "--end", two],
+    );
+    space.replace("features/days.dsl", "out/days/", "out/new/");
+    cluster.text(root, &["apply"]);
+    cluster.text(
+        root,
+        &[
+            "runs",
+            "trigger",
+            "load",
+            "--start",
+            "2020-01-01",
+            "--end",
+            "2020-01-03",
+        ],
+    );
+    assert!(errors(&cluster.run(root, &["runs", "cancel", "load", "--all"])).contains("3 runs"));
+    cluster.text(root, &["cluster", "drain", "one", "--undo"]);
+    cluster.wait_for(root, &["runs", "ps"], |_| {
+        space.exists(&format!("out/new/{one}.csv")) && space.exists(&format!("out/new/{two}.csv"))
+    });
+}
+
+fn check_who_may_pause(cluster: &Cluster, root: &Path) {
     cluster.expect(
         "rita",
         root,
@@ -420,11 +448,5 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
         &["runs", "resume", "copy"],
         2,
         "`runi runs ps --schedules` lists them",
-    );
-    let audit = cluster.text(root, &["cluster", "audit", "--herd", "team"]);
-    assert!(
-        audit.contains("paused copy of `team`")
-            && audit.contains(&format!("from {one} to {one} again")),
-        "{audit}"
     );
 }

@@ -356,9 +356,23 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
         Code::Unauthenticated
     );
 
+    ask_with_run_token(cluster, own.token, text("id")).await;
+
+    // The next run does not go to it, although no other node can take it.
+    gate.open();
+    cluster.text(root, &["cluster", "drain", "agent", "--wait"]);
+    cluster.text(root, &["runs", "trigger"]);
+    cluster.wait_for(root, &["runs", "why", "copy"], |why| {
+        why.contains("waits for data of the herd `team`")
+    });
+    cluster.text(root, &["cluster", "remove", "thief"]);
+    assert!(next_start(&mut orders).await.is_none());
+}
+
+async fn ask_with_run_token(cluster: &Cluster, token: String, run: String) {
     // The token of its run is only for other systems.
     let credentials = Credentials {
-        token: own.token.clone(),
+        token: token.clone(),
         ..cluster.own_credentials()
     };
     let mut client = connect(&credentials).unwrap();
@@ -374,7 +388,7 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
         code(
             client
                 .read_log(api::ReadLogRequest {
-                    id: text("id"),
+                    id: run,
                     follow: false
                 })
                 .await
@@ -384,18 +398,8 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
     let mut logins =
         LoginsClient::new(secure_channel(&credentials.address, &credentials.authority).unwrap());
     let login = api::LogInRequest {
-        id_token: own.token,
+        id_token: token,
         signing_key: String::new(),
     };
     assert_eq!(code(logins.log_in(login).await), Code::PermissionDenied);
-
-    // The next run does not go to it, although no other node can take it.
-    gate.open();
-    cluster.text(root, &["cluster", "drain", "agent", "--wait"]);
-    cluster.text(root, &["runs", "trigger"]);
-    cluster.wait_for(root, &["runs", "why", "copy"], |why| {
-        why.contains("waits for data of the herd `team`")
-    });
-    cluster.text(root, &["cluster", "remove", "thief"]);
-    assert!(next_start(&mut orders).await.is_none());
 }

@@ -3,6 +3,7 @@
 use super::{Cluster, SCENARIO, errors, runi, trades};
 use crate::help::cluster_examples;
 use crate::support::Space;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -261,6 +262,10 @@ fn three_servers_survive_the_loss_of_any_one() {
     cluster.text(root, &["runs", "trigger", SCENARIO, "--wait"]);
     signal("-CONT");
 
+    check_rejected_joins_and_removal(&mut cluster, root);
+}
+
+fn check_rejected_joins_and_removal(cluster: &mut Cluster, root: &Path) {
     // A join token for agents is not enough to become a server, and nobody can take the place of another node.
     let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
     let attempt = |name, arguments: &[&str]| errors(&cluster.attempt(root, name, arguments));

@@ -135,18 +135,7 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
         "{record}"
     );
 
-    let metrics = cluster.metrics();
-    let documented =
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/telemetry.md"))
-            .unwrap();
-    let names = regex::Regex::new(r"\bruni_stream_[a-z_]+").unwrap();
-    // Only a stream that follows a table of PostgreSQL retains bytes.
-    let names = names
-        .find_iter(&documented)
-        .map(|name| name.as_str())
-        .filter(|name| *name != "runi_stream_retained_bytes");
-    let values = Vec::from_iter(names.map(|name| sum(&metrics, &[name])));
-    assert_eq!(values, [0.0, 1.0, 0.0, 1_577_836_920.0, 1.0]);
+    check_stream_metrics(&cluster);
     cluster.add_account(root, "rita");
     assert!(!cluster.page("rita", "").1.contains("<b>1</b> No run yet"));
     assert!(
@@ -171,17 +160,7 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
     );
     click(&space, 3);
     assert_eq!(written(&space, 2), "new 1");
-    assert!(
-        sum(
-            &cluster.metrics(),
-            &["runi_slice_cpu_seconds_total", "clicks"]
-        ) > 0.0
-    );
-    assert!(
-        cluster
-            .text(root, &["cluster", "cost", "--by", "scenario"])
-            .contains("clicks")
-    );
+    check_stream_usage(&cluster, root);
 
     space.replace("features/all.dsl", "1 as version", "2 as version");
     cluster.text(root, &["apply", "--wait"]);
@@ -235,6 +214,27 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
         0.0
     );
 
+    check_a_scheduled_stream_ends(&cluster, &space);
+}
+
+fn check_stream_metrics(cluster: &Cluster) {
+    let metrics = cluster.metrics();
+    let documented =
+        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/telemetry.md"))
+            .unwrap();
+    let names = regex::Regex::new(r"\bruni_stream_[a-z_]+").unwrap();
+    // Only a stream that follows a table of PostgreSQL retains bytes.
+    let names = names
+        .find_iter(&documented)
+        .map(|name| name.as_str())
+        .filter(|name| *name != "runi_stream_retained_bytes");
+    let values = Vec::from_iter(names.map(|name| sum(&metrics, &[name])));
+    assert_eq!(values, [0.0, 1.0, 0.0, 1_577_836_920.0, 1.0]);
+}
+
+fn check_a_scheduled_stream_ends(cluster: &Cluster, space: &Space) {
+    let root = space.root();
+
     // With a schedule, a run ends by itself, and no other one follows.
     space.replace(
         "features/all.dsl",
@@ -243,13 +243,27 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
     );
     cluster.text(root, &["apply"]);
     cluster.stream(root, "its end", |run| run["ended"].is_string());
-    click(&space, 6);
+    click(space, 6);
     cluster.text(root, &["runs", "trigger", "--wait"]);
-    assert_eq!(written(&space, 5), "new 2");
+    assert_eq!(written(space, 5), "new 2");
     assert!(
         cluster
             .ended_run(root)
             .is_some_and(|run| run["following"].is_null())
+    );
+}
+
+fn check_stream_usage(cluster: &Cluster, root: &Path) {
+    assert!(
+        sum(
+            &cluster.metrics(),
+            &["runi_slice_cpu_seconds_total", "clicks"]
+        ) > 0.0
+    );
+    assert!(
+        cluster
+            .text(root, &["cluster", "cost", "--by", "scenario"])
+            .contains("clicks")
     );
 }
 

@@ -206,6 +206,12 @@ fn a_narrow_token_does_no_more_than_it_says_and_its_account_can() {
         "`approve`",
     );
 
+    check_scoped_tokens_of_an_administrator(&cluster, &space);
+}
+
+fn check_scoped_tokens_of_an_administrator(cluster: &Cluster, space: &Space) {
+    let root = space.root();
+
     // That of an administrator works in its herds, and nowhere else.
     cluster.text(
         root,
@@ -279,21 +285,7 @@ fn a_token_ends_at_once_when_it_is_revoked() {
     let works = |name: &str| cluster.accepts(&cluster.token_of(name));
     let id = |token: &str| claims(token)["jti"].as_str().unwrap().to_owned();
     cluster.expect("ada", root, &["cluster", "auth", "tokens"], 0, &first);
-    for stranger in ["bob", "second"] {
-        assert!(
-            !cluster
-                .run_as(stranger, root, &["cluster", "auth", "tokens"])
-                .1
-                .contains(&first)
-        );
-        cluster.expect(
-            stranger,
-            root,
-            &["cluster", "auth", "revoke", &first],
-            2,
-            "no valid token",
-        );
-    }
+    check_strangers_cannot_revoke(&cluster, root, &first);
 
     // A call that goes on keeps the limits of its token, and ends with it.
     let runtime = Runtime::new().unwrap();
@@ -375,6 +367,24 @@ fn a_token_ends_at_once_when_it_is_revoked() {
             .text(root, &["cluster", "audit"])
             .contains(&format!("`ada` revoked the token {first}"))
     );
+}
+
+fn check_strangers_cannot_revoke(cluster: &Cluster, root: &Path, first: &str) {
+    for stranger in ["bob", "second"] {
+        assert!(
+            !cluster
+                .run_as(stranger, root, &["cluster", "auth", "tokens"])
+                .1
+                .contains(first)
+        );
+        cluster.expect(
+            stranger,
+            root,
+            &["cluster", "auth", "revoke", first],
+            2,
+            "no valid token",
+        );
+    }
 }
 
 #[test]

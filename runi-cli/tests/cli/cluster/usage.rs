@@ -165,18 +165,84 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
         run["scenario"] == "ours" && run["usage"][0]["cause"] == "success",
         "{run}"
     );
-    let events = expect_events(&receiver, "ours", &["START", "COMPLETE"]);
-    assert!(
-        events[1]["run"]["runId"] == run["id"]
-            && events[1]["outputs"][0]["facets"]["columnLineage"].is_object(),
-        "{events:?}"
-    );
-    eventually("the trace", || {
-        (receiver.has("/v1/traces", TRACE.to_be_bytes())
-            && receiver.has("/v1/traces", "runs on `one`"))
-        .then_some(())
-    });
+    check_exported_telemetry(&receiver, &run);
 
+    check_usage_visibility(&cluster, root, cpu);
+
+    // Each run reads 5 bytes. Midnight may pass meanwhile, so the period has no limits.
+    let set_price = |read: &str| {
+        cluster.text(
+            root,
+            &[
+                "cluster",
+                "cost",
+                "set-prices",
+                "--currency",
+                "EUR",
+                "--read",
+                read,
+                "--from",
+                "2020-01-01",
+            ],
+        )
+    };
+    let report = |by: &str| {
+        cluster.json(
+            root,
+            &[
+                "cluster",
+                "cost",
+                "--herd",
+                "team",
+                "--from",
+                "2020-01-01",
+                "--by",
+                by,
+            ],
+        )
+    };
+    set_price("1000000000");
+    for report in ["herd", "scenario", "dataset"].map(report) {
+        assert_eq!(
+            ["cpuSeconds", "bytesRead", "bytesWritten", "cost"].map(|field| total(&report, field)),
+            [cpu, 5.0, 5.0, 5.0],
+            "{report}"
+        );
+        assert!(total(&report, "memoryGbSeconds") > 0.0, "{report}");
+    }
+    check_price_rules_and_focus_export(&cluster, root);
+
+    // A budget begins anew with each month, so the test repeats this if one has ended meanwhile.
+    let month = || report("herd")["budgets"][0]["month"].clone();
+    loop {
+        let first = month();
+        set_price("1000000000");
+        (0..2).for_each(|_| drop(cluster.text(root, &["runs", "trigger", "ours", "--wait"])));
+        let why = cluster.text(root, &["runs", "why", "ours"]);
+        set_price("1000000000000");
+        let ratio = sum(&cluster.metrics(), &["runi_budget_used_ratio", "stop"]);
+        cluster.text(root, &["runs", "trigger", "ours"]);
+        cluster.wait_for(root, &["runs", "ps"], |listed| {
+            listed.contains("the herd `team` has used up its budget") || month() != first
+        });
+        cluster.text(root, &["runs", "trigger", "theirs", "--wait"]);
+        let waiting = sum(&cluster.metrics(), &["runi_active_runs", "team", "waiting"]);
+        if month() == first {
+            assert!(
+                why.contains("has reached `warn` of its budget") && ratio >= 10.0 && waiting == 1.0,
+                "{why} {ratio} {waiting}"
+            );
+            break;
+        }
+    }
+    space.replace("herds/team.herd", "stop = 1_000", "stop = 1_000_000");
+    cluster.text(root, &["apply"]);
+    cluster.wait_for(root, &["runs", "ps"], |listed| {
+        listed.matches("succeeded").count() == 2
+    });
+}
+
+fn check_usage_visibility(cluster: &Cluster, root: &Path, cpu: f64) {
     // Each account sees only its herd, and only with the permission.
     ["bob", "cy"]
         .iter()
@@ -240,48 +306,9 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
         1,
         "only administrators",
     );
+}
 
-    // Each run reads 5 bytes. Midnight may pass meanwhile, so the period has no limits.
-    let set_price = |read: &str| {
-        cluster.text(
-            root,
-            &[
-                "cluster",
-                "cost",
-                "set-prices",
-                "--currency",
-                "EUR",
-                "--read",
-                read,
-                "--from",
-                "2020-01-01",
-            ],
-        )
-    };
-    let report = |by: &str| {
-        cluster.json(
-            root,
-            &[
-                "cluster",
-                "cost",
-                "--herd",
-                "team",
-                "--from",
-                "2020-01-01",
-                "--by",
-                by,
-            ],
-        )
-    };
-    set_price("1000000000");
-    for report in ["herd", "scenario", "dataset"].map(report) {
-        assert_eq!(
-            ["cpuSeconds", "bytesRead", "bytesWritten", "cost"].map(|field| total(&report, field)),
-            [cpu, 5.0, 5.0, 5.0],
-            "{report}"
-        );
-        assert!(total(&report, "memoryGbSeconds") > 0.0, "{report}");
-    }
+fn check_price_rules_and_focus_export(cluster: &Cluster, root: &Path) {
     assert!(cluster.json(root, &["cluster", "cost", "--until", "2020-01-31"])["lines"].is_null());
     assert!(
         !cluster
@@ -318,34 +345,19 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
             .collect::<Vec<_>>(),
         [0.0, 0.0, 5.0, 0.0]
     );
+}
 
-    // A budget begins anew with each month, so the test repeats this if one has ended meanwhile.
-    let month = || report("herd")["budgets"][0]["month"].clone();
-    loop {
-        let first = month();
-        set_price("1000000000");
-        (0..2).for_each(|_| drop(cluster.text(root, &["runs", "trigger", "ours", "--wait"])));
-        let why = cluster.text(root, &["runs", "why", "ours"]);
-        set_price("1000000000000");
-        let ratio = sum(&cluster.metrics(), &["runi_budget_used_ratio", "stop"]);
-        cluster.text(root, &["runs", "trigger", "ours"]);
-        cluster.wait_for(root, &["runs", "ps"], |listed| {
-            listed.contains("the herd `team` has used up its budget") || month() != first
-        });
-        cluster.text(root, &["runs", "trigger", "theirs", "--wait"]);
-        let waiting = sum(&cluster.metrics(), &["runi_active_runs", "team", "waiting"]);
-        if month() == first {
-            assert!(
-                why.contains("has reached `warn` of its budget") && ratio >= 10.0 && waiting == 1.0,
-                "{why} {ratio} {waiting}"
-            );
-            break;
-        }
-    }
-    space.replace("herds/team.herd", "stop = 1_000", "stop = 1_000_000");
-    cluster.text(root, &["apply"]);
-    cluster.wait_for(root, &["runs", "ps"], |listed| {
-        listed.matches("succeeded").count() == 2
+fn check_exported_telemetry(receiver: &Receiver, run: &Value) {
+    let events = expect_events(receiver, "ours", &["START", "COMPLETE"]);
+    assert!(
+        events[1]["run"]["runId"] == run["id"]
+            && events[1]["outputs"][0]["facets"]["columnLineage"].is_object(),
+        "{events:?}"
+    );
+    eventually("the trace", || {
+        (receiver.has("/v1/traces", TRACE.to_be_bytes())
+            && receiver.has("/v1/traces", "runs on `one`"))
+        .then_some(())
     });
 }
 

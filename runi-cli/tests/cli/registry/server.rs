@@ -89,34 +89,9 @@ impl Registry {
 }
 
 fn answer(mut stream: TcpStream, state: &mut State) {
-    let (mut request, mut buffer) = (Vec::new(), [0; 65536]);
-    let end = loop {
-        match stream.read(&mut buffer) {
-            Ok(0) | Err(_) => return,
-            Ok(length) => request.extend_from_slice(&buffer[..length]),
-        }
-        if let Some(end) = request.windows(4).position(|part| part == b"\r\n\r\n") {
-            break end + 4;
-        }
+    let Some((head, body)) = read_request(&mut stream) else {
+        return;
     };
-    let head = String::from_utf8_lossy(&request[..end]).into_owned();
-    let length = head
-        .lines()
-        .find_map(|line| {
-            line.to_lowercase()
-                .strip_prefix("content-length: ")?
-                .trim()
-                .parse()
-                .ok()
-        })
-        .unwrap_or(0_usize);
-    while request.len() < end + length {
-        match stream.read(&mut buffer) {
-            Ok(0) | Err(_) => return,
-            Ok(length) => request.extend_from_slice(&buffer[..length]),
-        }
-    }
-    let body = request.split_off(end);
     let mut words = head.split_whitespace();
     let (method, path) = (words.next().unwrap(), words.next().unwrap());
     let number = state.requests.len();
@@ -125,39 +100,10 @@ fn answer(mut stream: TcpStream, state: &mut State) {
         .fault
         .as_ref()
         .and_then(|fault| fault(number, &format!("{method} {path}")));
-    let (repository, inside) = path
-        .strip_prefix("/v2/acme/")
-        .and_then(|path| path.split_once('/'))
-        .unwrap_or_default();
-    let digest = |bytes: &[u8]| format!("sha256:{}", hex::encode(sha2::Sha256::digest(bytes)));
-    let failed = if let Some(Answer::Status(status)) = fault {
-        Some(status)
-    } else {
-        None
-    };
-    let busy = if let Some(Answer::Busy(wait)) = fault {
-        Some(wait)
-    } else {
-        None
-    };
-    let page: usize = path
-        .split_once("page=")
-        .map_or(0, |(_, page)| page.parse().unwrap());
-    let link = |entries: usize| match page + 1 < entries {
-        true => format!(
-            "Link: <{}?page={}>; rel=\"next\"\r\n",
-            path.split('?').next().unwrap(),
-            page + 1
-        ),
-        false => String::new(),
-    };
-    let (status, headers, mut content) = match (method, inside) {
-        _ if failed.is_some() => (failed.unwrap_or_default(), String::new(), Vec::new()),
-        _ if busy.is_some() => (
-            429,
-            format!("Retry-After: {}\r\n", busy.unwrap_or_default()),
-            Vec::new(),
-        ),
+
+    let (status, headers, mut content) = match fault {
+        Some(Answer::Status(status)) => (status, String::new(), Vec::new()),
+        Some(Answer::Busy(wait)) => (429, format!("Retry-After: {wait}\r\n"), Vec::new()),
         // The login of `ann`, whose password is `secret`.
         _ if path.starts_with("/token") && head.contains("Basic YW5uOnNlY3JldA==") => (
             200,
@@ -182,6 +128,76 @@ fn answer(mut stream: TcpStream, state: &mut State) {
                 Vec::new(),
             )
         }
+        _ => route(state, method, path, body),
+    };
+    let length = content.len();
+    match fault {
+        Some(Answer::Half) => content.truncate(length / 2),
+        Some(Answer::Changed) if length > 0 => content[0] ^= 1,
+        _ => {}
+    }
+    let _ = write!(
+        stream,
+        "HTTP/1.1 {status} X\r\nContent-Type: application/json\r\n{headers}Content-Length: {length}\r\nConnection: close\r\n\r\n"
+    );
+    if method != "HEAD" {
+        let _ = stream.write_all(&content);
+    }
+}
+
+/// The head and the body. `None` if the client disconnects first.
+fn read_request(stream: &mut TcpStream) -> Option<(String, Vec<u8>)> {
+    let (mut request, mut buffer) = (Vec::new(), [0; 65536]);
+    let end = loop {
+        match stream.read(&mut buffer) {
+            Ok(0) | Err(_) => return None,
+            Ok(length) => request.extend_from_slice(&buffer[..length]),
+        }
+        if let Some(end) = request.windows(4).position(|part| part == b"\r\n\r\n") {
+            break end + 4;
+        }
+    };
+    let head = String::from_utf8_lossy(&request[..end]).into_owned();
+    let length = head
+        .lines()
+        .find_map(|line| {
+            line.to_lowercase()
+                .strip_prefix("content-length: ")?
+                .trim()
+                .parse()
+                .ok()
+        })
+        .unwrap_or(0_usize);
+    while request.len() < end + length {
+        match stream.read(&mut buffer) {
+            Ok(0) | Err(_) => return None,
+            Ok(length) => request.extend_from_slice(&buffer[..length]),
+        }
+    }
+    let body = request.split_off(end);
+    Some((head, body))
+}
+
+/// The status, headers and body of the response to an authorized request.
+fn route(state: &mut State, method: &str, path: &str, body: Vec<u8>) -> (u16, String, Vec<u8>) {
+    let (repository, inside) = path
+        .strip_prefix("/v2/acme/")
+        .and_then(|path| path.split_once('/'))
+        .unwrap_or_default();
+    let digest = |bytes: &[u8]| format!("sha256:{}", hex::encode(sha2::Sha256::digest(bytes)));
+    let page: usize = path
+        .split_once("page=")
+        .map_or(0, |(_, page)| page.parse().unwrap());
+    let link = |entries: usize| match page + 1 < entries {
+        true => format!(
+            "Link: <{}?page={}>; rel=\"next\"\r\n",
+            path.split('?').next().unwrap(),
+            page + 1
+        ),
+        false => String::new(),
+    };
+
+    match (method, inside) {
         ("GET", "") => (200, String::new(), Vec::new()),
         ("POST", "blobs/uploads/") => (
             202,
@@ -255,18 +271,5 @@ fn answer(mut stream: TcpStream, state: &mut State) {
             ),
             None => (404, String::new(), Vec::new()),
         },
-    };
-    let length = content.len();
-    match fault {
-        Some(Answer::Half) => content.truncate(length / 2),
-        Some(Answer::Changed) if length > 0 => content[0] ^= 1,
-        _ => {}
-    }
-    let _ = write!(
-        stream,
-        "HTTP/1.1 {status} X\r\nContent-Type: application/json\r\n{headers}Content-Length: {length}\r\nConnection: close\r\n\r\n"
-    );
-    if method != "HEAD" {
-        let _ = stream.write_all(&content);
     }
 }

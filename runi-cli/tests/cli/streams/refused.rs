@@ -62,6 +62,7 @@ fn check(cases: Vec<(&str, Vec<String>)>) {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one table of cases")]
 fn a_select_only_combines_rows_of_one_window() {
     let joined = &*format!("{OTHERS}\n{MINUTE}");
     let cases = [

@@ -256,7 +256,7 @@ async fn step(
 
     let (mut joined, mut revisions) = (BTreeMap::new(), BTreeMap::new());
     for (name, added) in &stored.nodes {
-        let Some((known, revision)) = NODES.get(barn, &name)? else {
+        let Some((known, revision)) = NODES.get(barn, name)? else {
             continue;
         };
         revisions.insert(name.clone(), revision);
@@ -380,7 +380,7 @@ impl ScalingStep<'_> {
     /// A transaction that is conditional on the node's revision.
     fn about(&self, name: &str) -> Transaction {
         Transaction::default().require(
-            NODES.key(&name),
+            NODES.key(name),
             self.revisions.get(name).copied().unwrap_or_default(),
         )
     }
@@ -390,13 +390,13 @@ impl ScalingStep<'_> {
         let Some(known) = self.joined.get(name) else {
             return Ok(self.about(name));
         };
-        Ok(self.about(name).try_put(
-            &NODES.key(&name),
+        self.about(name).try_put(
+            &NODES.key(name),
             &NodeRecord {
                 is_drained: true,
                 ..known.clone()
             },
-        )?)
+        )
     }
 
     async fn add(
@@ -554,7 +554,7 @@ impl ScalingStep<'_> {
         );
         if known.is_none_or(|known| known.is_drained) {
             let removal = known.iter().fold(self.about(name), |removal, _| {
-                removal.remove(NODES.key(&name))
+                removal.remove(NODES.key(name))
             });
             let action = format!("took the node `{name}` out of the cluster");
             if self

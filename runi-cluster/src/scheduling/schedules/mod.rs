@@ -319,14 +319,14 @@ fn prepare_one(
         .keys()
         .filter(|name| !changes.states.contains_key(*name))
     {
-        transaction = transaction.remove(table.key(&name));
+        transaction = transaction.remove(table.key(name));
     }
     for (name, state) in changes
         .states
         .iter()
         .filter(|(name, state)| states.get(*name) != Some(state))
     {
-        let key = table.key(&name);
+        let key = table.key(name);
         transaction = transaction
             .require(
                 &key,
@@ -387,10 +387,7 @@ pub(crate) fn describe(
             ..api::Schedule::default()
         };
 
-        if let Some((state, _)) = schedule_table(workspace, environment)
-            .key(&name)
-            .get(barn)?
-        {
+        if let Some((state, _)) = schedule_table(workspace, environment).key(name).get(barn)? {
             one.late_seconds = state.lateness(schedule, now);
             (one.next, one.last) = (
                 state.next.map(timestamp),

@@ -118,7 +118,7 @@ fn check_account_and_secret(cluster: &Cluster, repository: &Repository) -> Resul
         ..
     } = repository;
     let next = "`runi cluster auth add gitops --out gitops.json` creates one for `--as gitops`";
-    match ACCOUNTS.get(&cluster.barn, &name)? {
+    match ACCOUNTS.get(&cluster.barn, name)? {
         None => {
             return Err(Status::not_found(format!(
                 "there is no account `{name}`; {next}"

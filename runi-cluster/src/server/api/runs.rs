@@ -183,7 +183,7 @@ pub(super) async fn commit_new_runs(
             content: content.clone(),
             runs,
         };
-        transaction = transaction.require(key, 0).try_put(&key, &answered)?;
+        transaction = transaction.require(key, 0).try_put(key, &answered)?;
         transaction = transaction.grant(&answered.lease, SystemTime::now() + DAY, [key]);
     }
 
@@ -605,7 +605,7 @@ fn select_scenarios(
 
     if let Some(unknown) = named().find(|name| !deployment.scenarios.contains_key(*name)) {
         let visible = deployment.scenarios.iter().filter(|(_, known)| {
-            is_allowed(cluster, &caller, Permission::ReadRuns, &known.herd).unwrap_or(false)
+            is_allowed(cluster, caller, Permission::ReadRuns, &known.herd).unwrap_or(false)
         });
         let near = nearest(unknown, visible.map(|(name, _)| name.as_str()));
         let near = near.map_or_else(String::new, |near| format!("; did you mean `{near}`?"));

@@ -96,7 +96,7 @@ pub(super) async fn pause_schedules(
                 continue;
             };
 
-            let key = schedule_table(&workspace, &environment).key(&name);
+            let key = schedule_table(&workspace, &environment).key(name);
             let known = key.get(barn)?;
             let (mut state, revision) = known.unwrap_or_else(|| {
                 (

@@ -59,6 +59,7 @@ fn edited(edits: &[Edit<'_>]) -> String {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn equivalent_rewrites_are_not_a_change() {
     let cases: &[(&str, &[Edit<'_>])] = &[
         (

@@ -42,6 +42,7 @@ pub(super) fn interval(amount: &Expr, written: &str) -> Result<String, Translati
 }
 
 impl ExpressionRewriter<'_, '_> {
+    #[expect(clippy::too_many_lines, reason = "one match arm per function")]
     pub(super) fn date_function(
         &mut self,
         name: &str,

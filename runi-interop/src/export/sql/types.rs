@@ -5,6 +5,7 @@ use runi_model::sql::literal;
 use runi_model::types::{DataType, TimeUnit};
 
 /// The type of a column. Nested types that the dialect does not have become JSON or text.
+#[expect(clippy::too_many_lines, reason = "one match arm per type")]
 pub(super) fn of(ty: &DataType, dialect: DdlDialect) -> String {
     use DdlDialect::{BigQuery, DuckDb, Generic, MySql, Postgres, Snowflake, Spark, Sqlite};
     let word = |word: &str| word.to_owned();

@@ -52,6 +52,7 @@ impl SqlTypeMapper {
         self.nested(sql, 0)
     }
 
+    #[expect(clippy::too_many_lines, reason = "one match arm per type")]
     fn nested(&self, sql: &Sql, depth: usize) -> ColumnType {
         if depth > MAX_DEPTH {
             return ColumnType::lossy(

@@ -279,16 +279,6 @@ fn any_field(name: String) -> impl Strategy<Value = Field> {
 
 /// Any contract that can be written, valid or not.
 pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
-    let names = prop::collection::btree_set(
-        prop_oneof![8 => "[a-z][a-z0-9_]{0,8}", 1 => "[A-Z][a-zA-Z]{1,6}", 1 => "[a-z]{1,4} [a-z]{1,4}"],
-        1..6,
-    );
-    let fields = names.prop_flat_map(|names| {
-        names
-            .into_iter()
-            .map(|name| any_field(name).boxed())
-            .collect::<Vec<_>>()
-    });
     let head = (
         "[A-Z][a-z]{1,8}([A-Z][a-z]{1,4})?",
         any_text(),
@@ -313,7 +303,7 @@ pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
         any::<bool>(),
         prop::collection::vec("old_[a-z]{2,5}", 0..2),
     );
-    (head, fields, extra).prop_map(
+    (head, any_fields(), extra).prop_map(
         |(
             (name, doc, version, owner, classification, compliance),
             fields,
@@ -382,4 +372,17 @@ pub(crate) fn any_contract() -> impl Strategy<Value = Contract> {
             }
         },
     )
+}
+
+fn any_fields() -> impl Strategy<Value = Vec<Field>> {
+    let names = prop::collection::btree_set(
+        prop_oneof![8 => "[a-z][a-z0-9_]{0,8}", 1 => "[A-Z][a-zA-Z]{1,6}", 1 => "[a-z]{1,4} [a-z]{1,4}"],
+        1..6,
+    );
+    names.prop_flat_map(|names| {
+        names
+            .into_iter()
+            .map(|name| any_field(name).boxed())
+            .collect::<Vec<_>>()
+    })
 }

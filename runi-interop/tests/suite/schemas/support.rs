@@ -47,11 +47,11 @@ pub(crate) fn assert_no_other_snapshots<'n>(
 }
 
 pub(crate) fn import(
-    format: import::Format,
+    format: import::ImportFormat,
     name: &str,
     text: &str,
 ) -> Result<ImportedContracts, ImportError> {
-    let options = import::Options::default();
+    let options = import::ImportOptions::default();
     import::import(
         format,
         &ImportInput {
@@ -65,29 +65,32 @@ pub(crate) fn import(
 
 /// Imports a document without checking its contracts.
 pub(crate) fn import_unchecked(
-    format: import::Format,
+    format: import::ImportFormat,
     name: &str,
     text: &str,
 ) -> Result<ImportedContracts, ImportError> {
-    let options = import::Options::default();
+    let options = import::ImportOptions::default();
     let input = ImportInput {
         name,
         bytes: text.as_bytes(),
         path: None,
         options: &options,
     };
-    if format == import::Format::Odcs {
+    if format == import::ImportFormat::Odcs {
         import::odcs::import(&input)
     } else {
         import::json_schema::import(&input)
     }
 }
 
-pub(crate) fn export(format: export::Format, contract: &Contract) -> (String, ExportedContracts) {
+pub(crate) fn export(
+    format: export::ExportFormat,
+    contract: &Contract,
+) -> (String, ExportedContracts) {
     let exported = export::export(
         format,
         std::slice::from_ref(contract),
-        &export::Options::default(),
+        &export::ExportOptions::default(),
     )
     .unwrap();
     (exported.files[0].text.clone(), exported)
@@ -368,14 +371,6 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
             .collect();
         let column = prop::sample::select(names);
         let columns = prop::collection::vec(column.clone(), 1..3).boxed();
-        let version =
-            (any::<u32>(), any::<u32>(), any::<u32>()).prop_map(|(major, minor, patch)| {
-                SemanticVersion {
-                    major,
-                    minor,
-                    patch,
-                }
-            });
         let owner =
             (line(), maybe(line())).prop_map(|(name, contact)| ContractOwner { name, contact });
         let level = maybe(prop::sample::select(&Classification::ALL));
@@ -386,12 +381,6 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
         ];
         let compatibility = (prop::sample::select(&CompatibilityMode::ALL), history)
             .prop_map(|(mode, history)| Compatibility { mode, history });
-        let rule =
-            (line(), line(), maybe(policy())).prop_map(|(title, sql, on_fail)| ContractRule {
-                title,
-                sql,
-                on_fail,
-            });
         let reference = (column.clone(), "[A-Z][a-zé]{1,4}", name(), maybe(policy())).prop_map(
             |(column, contract, target, on_fail)| ForeignKey {
                 column,
@@ -406,33 +395,16 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
                 column,
             }),
         );
-        let drift = (policy(), policy(), policy(), policy()).prop_map(
-            |(missing, extra, retyped, reordered)| DriftPolicy {
-                missing,
-                extra,
-                retyped,
-                reordered,
-            },
-        );
         let renamed = (line(), column, maybe(date())).prop_map(|(from, to, until)| RenamedField {
             from,
             to,
             until,
         });
-        let accept = (line(), maybe(line()), date(), line(), line()).prop_map(
-            |(rule, on, until, because, by)| AcceptedChange {
-                rule,
-                on,
-                until,
-                because,
-                by,
-            },
-        );
         let list = |of: BoxedStrategy<String>| prop::collection::vec(of, 0..3);
         let head = (
             "[A-Z][A-Za-zäß0-9_]{0,8}",
             prose(),
-            maybe(version),
+            maybe(any_version()),
             maybe(owner),
             level,
             list(line()),
@@ -440,17 +412,17 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
         );
         let sets = (
             prop::collection::vec(key(columns), 0..3),
-            prop::collection::vec(rule, 0..3),
+            prop::collection::vec(any_rule(), 0..3),
             prop::collection::vec(reference, 0..3),
             freshness,
             policy(),
-            drift,
+            any_drift(),
         );
         let retention = maybe(any::<u32>().prop_map(|ms| Duration { ms: u64::from(ms) }));
         let history = (
             prop::collection::vec(renamed, 0..2),
             list(line()),
-            prop::collection::vec(accept, 0..2),
+            prop::collection::vec(any_accept(), 0..2),
             retention,
             maybe(maybe(date())),
         );
@@ -480,6 +452,45 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
                 deprecated,
             }
         })
+    })
+}
+
+fn any_version() -> impl Strategy<Value = SemanticVersion> {
+    (any::<u32>(), any::<u32>(), any::<u32>()).prop_map(|(major, minor, patch)| SemanticVersion {
+        major,
+        minor,
+        patch,
+    })
+}
+
+fn any_drift() -> impl Strategy<Value = DriftPolicy> {
+    (policy(), policy(), policy(), policy()).prop_map(|(missing, extra, retyped, reordered)| {
+        DriftPolicy {
+            missing,
+            extra,
+            retyped,
+            reordered,
+        }
+    })
+}
+
+fn any_rule() -> impl Strategy<Value = ContractRule> {
+    (line(), line(), maybe(policy())).prop_map(|(title, sql, on_fail)| ContractRule {
+        title,
+        sql,
+        on_fail,
+    })
+}
+
+fn any_accept() -> impl Strategy<Value = AcceptedChange> {
+    (line(), maybe(line()), date(), line(), line()).prop_map(|(rule, on, until, because, by)| {
+        AcceptedChange {
+            rule,
+            on,
+            until,
+            because,
+            by,
+        }
     })
 }
 

@@ -263,28 +263,16 @@ fn doc() -> impl Strategy<Value = String> {
 }
 
 pub(crate) fn contract() -> impl Strategy<Value = Contract> {
-    let version = (any::<u32>(), any::<u32>(), any::<u32>()).prop_map(|(major, minor, patch)| {
-        SemanticVersion {
-            major,
-            minor,
-            patch,
-        }
-    });
-    let history = prop_oneof![
-        Just(CompatibilityHistory::Last),
-        Just(CompatibilityHistory::Transitive),
-        "[a-z/.0-9\"-]([a-z/.0-9 \"-]{0,6}[a-z])?".prop_map(CompatibilityHistory::Since)
-    ];
     let mode = prop::sample::select(&CompatibilityMode::ALL);
     let ends = prop_oneof![Just(OnFail::Warn), Just(OnFail::Fail)];
     let head = (
         "[A-Z][A-Za-z0-9_]{0,8}",
         doc(),
-        maybe(version),
+        maybe(any_version()),
         maybe((odd(), maybe(odd()))),
         maybe(level()),
         distinct(2),
-        (mode, history).prop_map(|(mode, history)| Compatibility { mode, history }),
+        (mode, any_history()).prop_map(|(mode, history)| Compatibility { mode, history }),
         policy(),
         (ends.clone(), ends.clone(), ends.clone(), ends),
     );
@@ -293,23 +281,13 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
         fields(),
         maybe(key()),
         proptest::collection::vec(key(), 0..2),
-        proptest::collection::btree_map(
-            odd(),
-            (
-                prop::sample::select(&["a > 1", "(a or b)", "\"a b\" is null", "a = 'it''s'"]),
-                maybe(policy()),
-            ),
-            0..3,
-        ),
-        proptest::collection::vec(
-            (odd(), "[A-Z][a-z]{0,5}", "[ -~]{1,6}", maybe(policy())),
-            0..2,
-        ),
+        any_rules(),
+        any_references(),
         maybe((any::<u32>(), odd())),
         (maybe(any::<u32>()), maybe(maybe(date()))),
-        proptest::collection::vec((odd(), odd(), maybe(date())), 0..2),
+        any_renamed(),
         distinct(3),
-        proptest::collection::vec((odd(), maybe(odd()), date(), odd(), odd()), 0..2),
+        any_accepted(),
     );
     (head, tail).prop_map(|(head, tail)| {
         let (
@@ -358,23 +336,8 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
             compatibility,
             fields,
             keys: keys.filter(|key| !key.columns.is_empty()).collect(),
-            rules: rules
-                .into_iter()
-                .map(|(title, (sql, on_fail))| ContractRule {
-                    title,
-                    sql: sql.to_owned(),
-                    on_fail,
-                })
-                .collect(),
-            references: references
-                .into_iter()
-                .map(|(column, contract, target, on_fail)| ForeignKey {
-                    column,
-                    contract,
-                    target,
-                    on_fail,
-                })
-                .collect(),
+            rules,
+            references,
             freshness: freshness.map(|(ms, column)| Freshness {
                 within: Duration { ms: u64::from(ms) },
                 column,
@@ -388,12 +351,81 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
                 retyped,
                 reordered,
             },
-            renamed: renamed
-                .into_iter()
-                .map(|(from, to, until)| RenamedField { from, to, until })
-                .collect(),
+            renamed,
             reserved,
-            accepted: accepted
+            accepted,
+        }
+    })
+}
+
+fn any_version() -> impl Strategy<Value = SemanticVersion> {
+    (any::<u32>(), any::<u32>(), any::<u32>()).prop_map(|(major, minor, patch)| SemanticVersion {
+        major,
+        minor,
+        patch,
+    })
+}
+
+fn any_history() -> impl Strategy<Value = CompatibilityHistory> {
+    prop_oneof![
+        Just(CompatibilityHistory::Last),
+        Just(CompatibilityHistory::Transitive),
+        "[a-z/.0-9\"-]([a-z/.0-9 \"-]{0,6}[a-z])?".prop_map(CompatibilityHistory::Since)
+    ]
+}
+
+fn any_rules() -> impl Strategy<Value = Vec<ContractRule>> {
+    proptest::collection::btree_map(
+        odd(),
+        (
+            prop::sample::select(&["a > 1", "(a or b)", "\"a b\" is null", "a = 'it''s'"]),
+            maybe(policy()),
+        ),
+        0..3,
+    )
+    .prop_map(|rules| {
+        rules
+            .into_iter()
+            .map(|(title, (sql, on_fail))| ContractRule {
+                title,
+                sql: sql.to_owned(),
+                on_fail,
+            })
+            .collect()
+    })
+}
+
+fn any_references() -> impl Strategy<Value = Vec<ForeignKey>> {
+    proptest::collection::vec(
+        (odd(), "[A-Z][a-z]{0,5}", "[ -~]{1,6}", maybe(policy())),
+        0..2,
+    )
+    .prop_map(|references| {
+        references
+            .into_iter()
+            .map(|(column, contract, target, on_fail)| ForeignKey {
+                column,
+                contract,
+                target,
+                on_fail,
+            })
+            .collect()
+    })
+}
+
+fn any_renamed() -> impl Strategy<Value = Vec<RenamedField>> {
+    proptest::collection::vec((odd(), odd(), maybe(date())), 0..2).prop_map(|renamed| {
+        renamed
+            .into_iter()
+            .map(|(from, to, until)| RenamedField { from, to, until })
+            .collect()
+    })
+}
+
+fn any_accepted() -> impl Strategy<Value = Vec<AcceptedChange>> {
+    proptest::collection::vec((odd(), maybe(odd()), date(), odd(), odd()), 0..2).prop_map(
+        |accepted| {
+            accepted
                 .into_iter()
                 .map(|(rule, on, until, because, by)| AcceptedChange {
                     rule,
@@ -402,7 +434,7 @@ pub(crate) fn contract() -> impl Strategy<Value = Contract> {
                     because,
                     by,
                 })
-                .collect(),
-        }
-    })
+                .collect()
+        },
+    )
 }

@@ -66,6 +66,10 @@ impl PlanLineage {
     }
 
     /// Adds the columns that `expr` reads to `into`.
+    #[expect(
+        clippy::too_many_lines,
+        reason = "one match arm per kind of expression"
+    )]
     pub(super) fn trace_expr(
         &mut self,
         expr: &Expr,

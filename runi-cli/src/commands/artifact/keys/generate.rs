@@ -1,10 +1,10 @@
 //! `runi artifact keys generate`: creates a key.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::comparison::today;
 use crate::error::{CommandError, Exit};
 use crate::keys;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_lang::workspace::manifest::{KeyOwner, SignaturePurpose, TrustedKey};
 use runi_model::scalar::Date;
@@ -31,7 +31,7 @@ pub(crate) struct KeysGenerateArgs {
 
 pub(super) fn exec(
     args: &KeysGenerateArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     super::check_new(&args.name, global)?;
@@ -56,7 +56,7 @@ pub(super) fn exec(
     )?;
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Created",
         &format!(
             "the key `{}` in `{}`",

@@ -1,6 +1,6 @@
 //! `runi artifact keys list`: the keys that the workspace trusts.
 
-use crate::cli::{DataFormat, Global};
+use crate::cli::{DataFormat, GlobalArgs};
 use crate::comparison::today;
 use crate::error::{CommandError, Exit};
 use crate::keys;
@@ -22,7 +22,7 @@ pub(crate) struct KeysListArgs {
 
 pub(super) fn exec(
     args: &KeysListArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let trusted = super::trusted(global)?;

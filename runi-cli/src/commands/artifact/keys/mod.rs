@@ -6,7 +6,7 @@ mod revoke;
 mod rotate;
 mod trust;
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use crate::{files, workspace};
@@ -31,7 +31,7 @@ pub(crate) enum KeysCommand {
 }
 
 impl KeysCommand {
-    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(super) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::Generate(args) => generate::exec(args, global, shell),
             Self::Trust(args) => trust::exec(args, global, shell),
@@ -43,7 +43,7 @@ impl KeysCommand {
 }
 
 /// The keys in `Runi.toml`.
-fn trusted(global: &Global) -> Result<BTreeMap<String, TrustedKey>, CommandError> {
+fn trusted(global: &GlobalArgs) -> Result<BTreeMap<String, TrustedKey>, CommandError> {
     Ok(
         manifest::read(FILE, &files::read(&workspace::root(global)?.join(FILE))?)
             .manifest
@@ -52,7 +52,7 @@ fn trusted(global: &Global) -> Result<BTreeMap<String, TrustedKey>, CommandError
 }
 
 /// Writes a key to `Runi.toml`.
-fn trust(name: &str, key: &TrustedKey, global: &Global) -> Result<(), CommandError> {
+fn trust(name: &str, key: &TrustedKey, global: &GlobalArgs) -> Result<(), CommandError> {
     files::change_manifest(
         &workspace::root(global)?,
         |text| with_key(text, name, key),
@@ -61,7 +61,7 @@ fn trust(name: &str, key: &TrustedKey, global: &Global) -> Result<(), CommandErr
 }
 
 /// Whether a new key can have this name.
-fn check_new(name: &str, global: &Global) -> Result<(), CommandError> {
+fn check_new(name: &str, global: &GlobalArgs) -> Result<(), CommandError> {
     let is_part_of_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || !name.chars().all(is_part_of_name) {
         return Err(

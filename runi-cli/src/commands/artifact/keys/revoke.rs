@@ -1,9 +1,9 @@
 //! `runi artifact keys revoke`: stops trusting a key.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::comparison::today;
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_lang::workspace::manifest::TrustedKey;
 
@@ -21,7 +21,7 @@ pub(crate) struct KeysRevokeArgs {
 
 pub(super) fn exec(
     args: &KeysRevokeArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let trusted = super::trusted(global)?;
@@ -38,7 +38,7 @@ pub(super) fn exec(
     )?;
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Revoked",
         &format!(
             "the key `{}`; commit `Runi.toml`, and copy it to where artifacts run",

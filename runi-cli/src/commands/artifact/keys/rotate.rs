@@ -1,9 +1,9 @@
 //! `runi artifact keys rotate`: replaces a key.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::comparison::now;
 use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use crate::{files, keys, workspace};
 use clap::Args;
 use runi_diff::edit::with_key;
@@ -29,7 +29,7 @@ pub(crate) struct KeysRotateArgs {
 
 pub(super) fn exec(
     args: &KeysRotateArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let trusted = super::trusted(global)?;
@@ -81,7 +81,7 @@ pub(super) fn exec(
     files::change_manifest(&workspace::root(global)?, change, || Ok(()))?;
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Rotated",
         &format!(
             "the key `{}`; the old one is now `{kept}` and expires on {until}",

@@ -1,9 +1,9 @@
 //! `runi artifact keys trust`: trusts an existing key, such as that of a colleague, or the identity of a workflow.
 
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};
 use crate::files;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_lang::workspace::manifest::{KeyOwner, KeylessIdentity, SignaturePurpose};
 use runi_sbom::PublicKey;
@@ -15,7 +15,7 @@ identity instead; `*` matches any branch or tag.
 
 Examples:
   runi artifact keys trust alice alice.pem
-  runi artifact keys trust ci https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main")]
+  runi artifact keys trust ci https://github.com/acme/etl/.github/workflows/ci.yml@refs/heads/main")]
 pub(crate) struct KeysTrustArgs {
     /// Name of the key in this workspace
     #[arg(value_name = "NAME")]
@@ -33,7 +33,7 @@ pub(crate) struct KeysTrustArgs {
 
 pub(super) fn exec(
     args: &KeysTrustArgs,
-    global: &Global,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     super::check_new(&args.name, global)?;
@@ -71,7 +71,7 @@ pub(super) fn exec(
 
     super::trust(&args.name, &super::new_key(owner, &args.signs), global)?;
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Trusted",
         &format!(
             "the key `{}`; commit `Runi.toml`, and copy it to where artifacts run",
@@ -81,7 +81,7 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-fn read_public(args: &KeysTrustArgs, global: &Global) -> Result<String, CommandError> {
+fn read_public(args: &KeysTrustArgs, global: &GlobalArgs) -> Result<String, CommandError> {
     let path = global.directory().join(&args.public);
     let text = if path.is_file() {
         files::read(&path)?

@@ -3,11 +3,11 @@
 pub(crate) mod token;
 
 use crate::cli::values::key_value;
-use crate::cli::{DataFormat, FormatArgs, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DataFormat, FormatArgs, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::error::{CommandError, Exit};
 use crate::render::text::table;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::{Args, Subcommand};
 use runi_api::v1::{
     CheckAccessRequest, CreateAccountRequest, ListAccountsRequest, Provider, RemoveAccountRequest,
@@ -22,12 +22,12 @@ pub(crate) enum AuthCommand {
     /// Check whether you may perform an action in a herd
     CanI(CanIArgs),
     /// Create a user or service account, or issue a new token for one
-    Add(AddArgs),
+    Add(AccountAddArgs),
     /// List the accounts
     #[command(after_help = "Examples:\n  runi cluster auth list")]
     List(FormatArgs),
     /// Remove an account, including its tokens and signing key
-    Remove(RemoveArgs),
+    Remove(AccountRemoveArgs),
     /// Create a short-lived, scoped token
     Token(TokenArgs),
     /// List your active tokens (administrators see all)
@@ -48,7 +48,7 @@ For GitHub Actions, `--require` restricts which jobs may log in.
 
 Examples:
   runi cluster auth trust https://login.example.com --client-id runi
-  runi cluster auth trust https://token.actions.githubusercontent.com --require repository=acme/pipelines
+  runi cluster auth trust https://token.actions.githubusercontent.com --require repository=acme/etl
   runi cluster auth trust https://login.example.com --undo")]
 pub(crate) struct TrustArgs {
     /// Issuer URL of the provider
@@ -100,7 +100,7 @@ an artifact signing key.
 Examples:
   runi cluster auth add ada --out ada.json
   runi cluster auth add ci --group deployers --days 30 --out ci.json")]
-pub(crate) struct AddArgs {
+pub(crate) struct AccountAddArgs {
     #[arg(value_name = "NAME")]
     pub name: String,
     /// Add the account to a group (repeatable)
@@ -123,7 +123,7 @@ An account from an identity provider stays blocked until you pass `--forget`.
 
 Examples:
   runi cluster auth remove ada")]
-pub(crate) struct RemoveArgs {
+pub(crate) struct AccountRemoveArgs {
     #[arg(value_name = "NAME")]
     pub name: String,
     /// Allow the account's owner to log in again
@@ -132,8 +132,8 @@ pub(crate) struct RemoveArgs {
 }
 
 impl AuthCommand {
-    pub(crate) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-        let cluster = Cluster::connect()?;
+    pub(crate) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
+        let cluster = ClusterSession::connect()?;
 
         match self {
             Self::CanI(args) => {
@@ -169,9 +169,9 @@ impl AuthCommand {
 }
 
 fn add_account(
-    args: &AddArgs,
-    cluster: &Cluster,
-    global: &Global,
+    args: &AccountAddArgs,
+    cluster: &ClusterSession,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<(), CommandError> {
     let out = global.directory().join(&args.out);
@@ -197,7 +197,7 @@ fn add_account(
         .write_to(&out)?;
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Created",
         &format!(
             "the account `{}`, with its credentials in `{}`",
@@ -208,7 +208,11 @@ fn add_account(
     Ok(())
 }
 
-fn list_accounts(args: &FormatArgs, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
+fn list_accounts(
+    args: &FormatArgs,
+    cluster: &ClusterSession,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     let accounts = cluster
         .call(async |client| client.list_accounts(ListAccountsRequest {}).await)?
         .accounts;
@@ -238,20 +242,28 @@ fn list_accounts(args: &FormatArgs, cluster: &Cluster, shell: &Shell) -> Result<
     Ok(())
 }
 
-fn remove_provider(args: &TrustArgs, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
+fn remove_provider(
+    args: &TrustArgs,
+    cluster: &ClusterSession,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     let request = RemoveProviderRequest {
         issuer: args.issuer.clone(),
     };
     cluster.call(async |client| client.remove_provider(request.clone()).await)?;
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Removed",
         &format!("`{}` and its accounts", args.issuer),
     );
     Ok(())
 }
 
-fn trust_provider(args: &TrustArgs, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
+fn trust_provider(
+    args: &TrustArgs,
+    cluster: &ClusterSession,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     let provider = Provider {
         issuer: args.issuer.clone(),
         audience: args.client_id.clone().unwrap_or_default(),
@@ -268,7 +280,7 @@ fn trust_provider(args: &TrustArgs, cluster: &Cluster, shell: &Shell) -> Result<
     cluster.call(async |client| client.trust_provider(request.clone()).await)?;
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Trusted",
         &format!("`{}`; others can now log in with:", args.issuer),
     );
@@ -279,7 +291,11 @@ fn trust_provider(args: &TrustArgs, cluster: &Cluster, shell: &Shell) -> Result<
     Ok(())
 }
 
-fn remove_account(args: &RemoveArgs, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
+fn remove_account(
+    args: &AccountRemoveArgs,
+    cluster: &ClusterSession,
+    shell: &Shell,
+) -> Result<(), CommandError> {
     let request = RemoveAccountRequest {
         name: args.name.clone(),
         forget: args.forget,
@@ -287,12 +303,12 @@ fn remove_account(args: &RemoveArgs, cluster: &Cluster, shell: &Shell) -> Result
     let removed = cluster.call(async |client| client.remove_account(request.clone()).await)?;
     match removed.blocked {
         true => shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Blocked",
             &format!("`{}`; `--forget` lets its owner log in again", args.name),
         ),
         false => shell.status(
-            Tone::Good,
+            StatusTone::Good,
             "Removed",
             &format!("the account `{}`", args.name),
         ),

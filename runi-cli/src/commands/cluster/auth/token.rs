@@ -1,11 +1,11 @@
 //! `runi cluster auth token`, `tokens` and `revoke`: the tokens of an account.
 
-use crate::cli::{DataFormat, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::error::CommandError;
 use crate::render::cluster::time;
 use crate::render::text::table;
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::Args;
 use runi_api::v1::{CreateTokenRequest, ListTokensRequest, RevokeTokenRequest, Token};
 use runi_model::scalar::Duration;
@@ -56,8 +56,8 @@ pub(crate) fn seconds(text: &str) -> Result<u32, &'static str> {
 
 pub(crate) fn create(
     args: &TokenArgs,
-    cluster: &Cluster,
-    global: &Global,
+    cluster: &ClusterSession,
+    global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<(), CommandError> {
     let out = args
@@ -100,7 +100,7 @@ pub(crate) fn create(
 
     let Token { id, expires, .. } = created.description.unwrap_or_default();
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Created",
         &format!("the token {id}, which is valid until {}", time(expires)),
     );
@@ -109,7 +109,7 @@ pub(crate) fn create(
 
 pub(crate) fn list(
     format: DataFormat,
-    cluster: &Cluster,
+    cluster: &ClusterSession,
     shell: &Shell,
 ) -> Result<(), CommandError> {
     let tokens = cluster
@@ -147,7 +147,7 @@ pub(crate) fn list(
 
 pub(crate) fn revoke(
     args: &RevokeArgs,
-    cluster: &Cluster,
+    cluster: &ClusterSession,
     shell: &Shell,
 ) -> Result<(), CommandError> {
     let request = RevokeTokenRequest {
@@ -155,7 +155,7 @@ pub(crate) fn revoke(
     };
     let revoked = cluster.call(async |client| client.revoke_token(request.clone()).await)?;
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Revoked",
         &format!("the token {} of `{}`", revoked.id, revoked.account),
     );

@@ -2,7 +2,7 @@
 //!
 //! It reads the objects of git in `repository`, and never checks them out. It prints a new public key, a line break, and the archive.
 
-use crate::cli::{DiagnosticFormat, Global};
+use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::commands::artifact::inspect::compare;
 use crate::commands::artifact::sign::test_and_sign;
 use crate::comparison::now;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 const BUILDER: &str = "urn:runi:builder:gitops";
 
 #[derive(Debug, Args)]
-pub(crate) struct BuildArgs {
+pub(crate) struct GitopsBuildArgs {
     pub commit: String,
     /// Repository URL to record in the provenance
     #[arg(long)]
@@ -44,7 +44,11 @@ pub(crate) struct BuildArgs {
     pub accepted: Option<PathBuf>,
 }
 
-pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+pub(super) fn exec(
+    args: &GitopsBuildArgs,
+    global: &GlobalArgs,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
     let repository = GitRepository::discover(&global.directory().join("repository"))?;
     let commit = repository.resolve(&args.commit)?;
     let tree: Arc<dyn FileTree> = Arc::new(repository.tree(&commit)?.other_workspace(&args.path));

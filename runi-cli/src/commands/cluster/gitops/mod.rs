@@ -2,13 +2,13 @@
 
 mod build;
 
-use crate::cli::{DataFormat, Global};
-use crate::cluster::Cluster;
+use crate::cli::{DataFormat, GlobalArgs};
+use crate::cluster::ClusterSession;
 use crate::commands::cluster::auth::token::seconds;
 use crate::commands::runs::trigger::target;
 use crate::error::{CommandError, Exit};
 use crate::render::text::{indent, table};
-use crate::shell::{Shell, Tone};
+use crate::shell::{Shell, StatusTone};
 use clap::{Args, Subcommand};
 use runi_api::json;
 use runi_api::v1::progress::State;
@@ -21,7 +21,7 @@ use std::time::Duration;
 #[derive(Debug, Subcommand)]
 pub(crate) enum GitopsCommand {
     /// Track a Git branch and deploy each new commit
-    Add(AddArgs),
+    Add(GitopsAddArgs),
     /// Show the sync status of tracked branches
     #[command(after_help = "\
 Examples:
@@ -38,7 +38,7 @@ Examples:
     #[command(after_help = "Examples:\n  runi cluster gitops remove --env prod")]
     Remove(WorkspaceArgs),
     #[command(hide = true)]
-    Build(build::BuildArgs),
+    Build(build::GitopsBuildArgs),
 }
 
 #[derive(Debug, Args)]
@@ -54,9 +54,9 @@ The cluster builds and tests each commit in isolation. A commit that fails chang
 
 Examples:
   runi cluster gitops add https://github.com/acme/orders.git
-  runi cluster gitops add https://github.com/acme/all.git --branch release --subdirectory orders --env prod
+  runi cluster gitops add https://github.com/acme/all.git --branch release --subdirectory orders
   runi cluster gitops add https://github.com/acme/orders.git --as deployer --secret finance/git")]
-pub(crate) struct AddArgs {
+pub(crate) struct GitopsAddArgs {
     /// HTTPS URL of the repository
     #[arg(value_name = "URL")]
     pub url: String,
@@ -99,7 +99,7 @@ pub(crate) struct SyncArgs {
 }
 
 impl GitopsCommand {
-    pub(crate) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    pub(crate) fn exec(&self, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
         match self {
             Self::Add(args) => add(args, global, shell),
             Self::List { format } => list(*format, shell),
@@ -111,10 +111,10 @@ impl GitopsCommand {
                     environment,
                 };
 
-                let removed = Cluster::connect()?
+                let removed = ClusterSession::connect()?
                     .call(async |client| client.remove_repository(request.clone()).await)?;
                 shell.status(
-                    Tone::Good,
+                    StatusTone::Good,
                     "Removed",
                     &format!(
                         "`{}` of {}; its deployment keeps running",
@@ -128,7 +128,7 @@ impl GitopsCommand {
     }
 }
 
-fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+fn add(args: &GitopsAddArgs, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.of.workspace.as_ref(), global)?;
     let directory = args
         .subdirectory
@@ -166,10 +166,11 @@ fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandEr
         branch,
         account,
         ..
-    } = Cluster::connect()?.call(async |client| client.add_repository(request.clone()).await)?;
+    } = ClusterSession::connect()?
+        .call(async |client| client.add_repository(request.clone()).await)?;
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Following",
         &format!("`{branch}` of {url} for `{workspace}` in `{environment}`, as `{account}`"),
     );
@@ -177,7 +178,7 @@ fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandEr
     Ok(Exit::Ok)
 }
 
-fn repositories(cluster: &Cluster) -> Result<Vec<Repository>, CommandError> {
+fn repositories(cluster: &ClusterSession) -> Result<Vec<Repository>, CommandError> {
     Ok(cluster
         .call(async |client| client.list_repositories(ListRepositoriesRequest {}).await)?
         .repositories)
@@ -201,7 +202,7 @@ fn state(progress: &Progress) -> (String, &str) {
 }
 
 fn list(format: DataFormat, shell: &Shell) -> Result<Exit, CommandError> {
-    let repositories = repositories(&Cluster::connect()?)?;
+    let repositories = repositories(&ClusterSession::connect()?)?;
     if format == DataFormat::Json {
         shell.print_json(&json::list(&repositories))?;
         return Ok(Exit::Ok);
@@ -254,14 +255,14 @@ fn list(format: DataFormat, shell: &Shell) -> Result<Exit, CommandError> {
     Ok(Exit::Ok)
 }
 
-fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+fn sync(args: &SyncArgs, global: &GlobalArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let (workspace, environment) = target(args.of.workspace.as_ref(), global)?;
     let (force, remove) = (
         args.force.clone().unwrap_or_default(),
         args.remove.clone().unwrap_or_default(),
     );
     let (cluster, request) = (
-        Cluster::connect()?,
+        ClusterSession::connect()?,
         SyncRepositoryRequest {
             workspace,
             environment,
@@ -272,7 +273,7 @@ fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, Command
 
     let asked = cluster.call(async |client| client.sync_repository(request.clone()).await)?;
     shell.status(
-        Tone::Note,
+        StatusTone::Note,
         "Fetching",
         &format!("`{}` of {}", asked.branch, asked.url),
     );
@@ -299,7 +300,7 @@ fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, Command
     }
     if progress.state() != State::Applied {
         shell.status(
-            Tone::Bad,
+            StatusTone::Bad,
             "Stopped",
             &format!(
                 "before the commit {}; the current deployment is unchanged",
@@ -311,7 +312,7 @@ fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, Command
     }
 
     shell.status(
-        Tone::Good,
+        StatusTone::Good,
         "Applied",
         &format!(
             "the commit {}; `runi runs ps` shows its runs",

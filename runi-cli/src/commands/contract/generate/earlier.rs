@@ -1,7 +1,7 @@
 //! Finds earlier versions of a contract and its source in git.
 
 use super::{ContractGenArgs, import_options};
-use crate::cli::Global;
+use crate::cli::GlobalArgs;
 use runi_diff::git::{GitRepository, LogSubject};
 use runi_interop::generate::PreviousGeneration;
 use runi_interop::import::{ImportFormat, ImportInput, import};
@@ -21,7 +21,7 @@ pub(super) fn versions(
     file: &str,
     root: &Path,
     args: &ContractGenArgs,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Vec<PreviousGeneration> {
     read(name, source, file, root, args, global).unwrap_or_default()
 }
@@ -32,7 +32,7 @@ fn read(
     file: &str,
     root: &Path,
     args: &ContractGenArgs,
-    global: &Global,
+    global: &GlobalArgs,
 ) -> Option<Vec<PreviousGeneration>> {
     let format = args
         .from
