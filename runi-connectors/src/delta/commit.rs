@@ -232,7 +232,7 @@ impl DeltaChange {
         }
 
         let decided = batch.decide(&self.table.sink, &self.table.mode, self.table.again, state);
-        match decided.map_err(|why| CommitError::Refused(why.to_owned()))? {
+        match decided.map_err(|why| CommitError::Refused(why.to_string()))? {
             BatchDecision::Skip => {
                 if let (Some(found), Some((_, commit))) = (&found, last)
                     && is_undone(found, &self.marks, commit).await?
@@ -290,7 +290,7 @@ impl DeltaChange {
             .await?;
         batch
             .check_mask_key(&self.table.sink, stored)
-            .map_err(|why| CommitError::Refused(why.to_owned()))?;
+            .map_err(|why| CommitError::Refused(why.to_string()))?;
         Ok(())
     }
 

@@ -186,7 +186,7 @@ impl PgLoad {
         };
 
         let decided = batch.decide(&self.sink, &self.mode, self.again, found);
-        match decided.map_err(|why| StorageError::sink(&self.sink, why))? {
+        match decided.map_err(|why| StorageError::sink(&self.sink, why.to_string()))? {
             BatchDecision::Skip => self.is_unchanged = true,
             BatchDecision::ReplaceLast => {
                 if let Some((_, earlier)) = last {
@@ -220,7 +220,7 @@ impl PgLoad {
             let stored = state::checkpoint(session, &self.table, MASK_KEY, "id")?;
             batch
                 .check_mask_key(&self.sink, stored)
-                .map_err(|why| StorageError::sink(&self.sink, why))?;
+                .map_err(|why| StorageError::sink(&self.sink, why.to_string()))?;
             self.positions.push(PgCheckpoint::new(
                 MASK_KEY.to_owned(),
                 &NewCheckpoint {
@@ -249,7 +249,7 @@ impl PgLoad {
             let inputs = row.try_get(0).map_err(|error| session.failed(&error))?;
             batch
                 .check_inherited(&self.sink, inputs, checkpoint)
-                .map_err(|why| StorageError::sink(&self.sink, why))?;
+                .map_err(|why| StorageError::sink(&self.sink, why.to_string()))?;
         }
         Ok(())
     }

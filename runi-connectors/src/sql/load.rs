@@ -183,7 +183,7 @@ impl SqlLoad {
         if let Some(id) = batch.mask_keys.get(sink) {
             batch
                 .check_mask_key(sink, state.checkpoint_id(session, MASK_KEY)?)
-                .map_err(refused)?;
+                .map_err(|conflict| refused(conflict.to_string()))?;
             found
                 .positions
                 .push(SqlCheckpoint::new(MASK_KEY.to_owned(), *id, &[]));
@@ -201,7 +201,7 @@ impl SqlLoad {
                     inherited.identity.map(|identity| identity.inputs),
                     checkpoint,
                 )
-                .map_err(refused)?;
+                .map_err(|conflict| refused(conflict.to_string()))?;
         }
 
         found.previous_of_writer = last.as_ref().map(|last| last.number);
@@ -229,7 +229,7 @@ impl SqlLoad {
         };
         let decision = batch
             .decide(sink, &self.changes.mode, self.again, stored)
-            .map_err(refused)?;
+            .map_err(|conflict| refused(conflict.to_string()))?;
         (found.is_unchanged, found.replaces) = (
             decision == BatchDecision::Skip,
             decision == BatchDecision::ReplaceLast,

@@ -112,13 +112,12 @@ impl BatchIdentity {
     /// Compares the mask key of a sink with that of the rows in its table.
     ///
     /// # Errors
-    /// A sentence for the user, if the sink could not find these rows.
-    pub fn check_mask_key(&self, sink: &str, stored: Option<i64>) -> Result<(), &'static str> {
+    /// When the sink could not find these rows.
+    pub fn check_mask_key(&self, sink: &str, stored: Option<i64>) -> Result<(), BatchConflict> {
         match (self.mask_keys.get(sink), stored) {
-            (Some(own), Some(stored)) if stored > 0 && stored != *own => Err(
-                "the keys of its table were hashed with another `mask_key`, so no row would be replaced. A generated key exists only in one \
-                     `.runi`; name the earlier key in `[env.NAME.secrets]`, or delete the table and load it again",
-            ),
+            (Some(own), Some(stored)) if stored > 0 && stored != *own => {
+                Err(BatchConflict::MaskKeyChanged)
+            }
             _ => Ok(()),
         }
     }
@@ -127,13 +126,13 @@ impl BatchIdentity {
     /// enough to replace rows, or to leave them out. `checkpoint` is the ID that the table has.
     ///
     /// # Errors
-    /// A sentence for the user, if rows could be doubled.
+    /// When rows could be doubled.
     pub fn check_inherited(
         &self,
         sink: &str,
         inputs: Option<String>,
         checkpoint: Option<i64>,
-    ) -> Result<(), String> {
+    ) -> Result<(), BatchConflict> {
         let is_same = self
             .identity
             .as_ref()
@@ -144,29 +143,26 @@ impl BatchIdentity {
             is_same
         };
 
-        let later = if self.is_only {
-            "choose later intervals with `--start`, "
-        } else {
-            ""
-        };
-        let why = format!(
-            "the table seems to have got these rows under another name; {later}rename it back, or, if the sources still have all of its \
-             rows, empty it to load it anew. `--rerun={sink}` adds the rows in any case"
-        );
-        if is_repeated { Err(why) } else { Ok(()) }
+        if is_repeated {
+            return Err(BatchConflict::RenamedTable {
+                sink: sink.to_owned(),
+                has_intervals: self.is_only,
+            });
+        }
+        Ok(())
     }
 
     /// Compares the batch with the last one of the same sink, if the table has one. `again` is whether to write rows that the table has.
     ///
     /// # Errors
-    /// A sentence for the user, if rows would be doubled or missing.
+    /// When rows would be doubled or missing.
     pub fn decide(
         &self,
         sink: &str,
         mode: &WriteMode,
         again: bool,
         table: TableState,
-    ) -> Result<BatchDecision, &'static str> {
+    ) -> Result<BatchDecision, BatchConflict> {
         let TableState {
             last,
             checkpoint,
@@ -191,9 +187,7 @@ impl BatchIdentity {
                 });
             }
             if is_append && has_rows && checkpoint != NO_CHECKPOINT && refilled.contains(sink) {
-                return Err(
-                    "`--rerun` reads everything, so the table would get its rows a second time; run without `--rerun`, or remove the rows first",
-                );
+                return Err(BatchConflict::RerunWouldDuplicate);
             }
         }
 
@@ -201,9 +195,7 @@ impl BatchIdentity {
             && let Some(found) = found.get(sink)
         {
             if *found != checkpoint {
-                return Err(
-                    "another run has written to the table since this one started; run again to go on from there",
-                );
+                return Err(BatchConflict::ConcurrentRun);
             }
             if checkpoint != NO_CHECKPOINT && checkpoint != *start {
                 return Ok(if is_append && last.is_some() {
@@ -217,11 +209,7 @@ impl BatchIdentity {
                 && !again
                 && last.is_some_and(|last| !last.has_same_inputs)
             {
-                return Err(
-                    "the table has rows of earlier runs without `since=`, so it does not know what they have read; run once with the \
-                            same inputs as the last of them, or with `--rerun` to add all rows; if a database has restored only this \
-                            table, also restore the positions that Runi keeps there",
-                );
+                return Err(BatchConflict::MissingCheckpoint);
             }
         }
 
@@ -246,4 +234,34 @@ impl BatchIdentity {
             },
         )
     }
+}
+
+/// Why writing a batch would duplicate or lose rows. Each message ends with the next step.
+#[derive(Debug, thiserror::Error)]
+pub enum BatchConflict {
+    #[error(
+        "the keys of its table were hashed with another `mask_key`, so no row would be replaced. A generated key exists only in one \
+                     `.runi`; name the earlier key in `[env.NAME.secrets]`, or delete the table and load it again"
+    )]
+    MaskKeyChanged,
+
+    #[error(
+        "`--rerun` reads everything, so the table would get its rows a second time; run without `--rerun`, or remove the rows first"
+    )]
+    RerunWouldDuplicate,
+
+    #[error(
+        "another run has written to the table since this one started; run again to go on from there"
+    )]
+    ConcurrentRun,
+
+    #[error(
+        "the table has rows of earlier runs without `since=`, so it does not know what they have read; run once with the \
+                            same inputs as the last of them, or with `--rerun` to add all rows; if a database has restored only this \
+                            table, also restore the checkpoints that Runi keeps there"
+    )]
+    MissingCheckpoint,
+
+    #[error("the table seems to have received these rows under another name; {}rename it back, or, if the sources still have all of its rows, empty it for a full refresh. `--rerun={sink}` adds the rows in any case", if *has_intervals { "choose later intervals with `--start`, " } else { "" })]
+    RenamedTable { sink: String, has_intervals: bool },
 }

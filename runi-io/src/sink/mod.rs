@@ -8,8 +8,8 @@ mod query;
 mod transactional;
 
 pub use batch::{
-    BatchDecision, BatchIdentity, CheckpointChange, LastBatch, NO_CHECKPOINT, NewCheckpoint,
-    TableState,
+    BatchConflict, BatchDecision, BatchIdentity, CheckpointChange, LastBatch, NO_CHECKPOINT,
+    NewCheckpoint, TableState,
 };
 pub use journaled::{DynSink, PreparedCommit, journaled};
 pub use query::{QueryPartition, QueryTable, SinkQuery, SinkQueryEngine};

@@ -75,30 +75,7 @@ fn only_good_commits_of_a_branch_are_applied() {
     let sync =
         |code: i32, part: &str| cluster.says(root, &["cluster", "gitops", "sync"], code, part);
 
-    // This server never answers, and everything below happens meanwhile.
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    cluster.text(
-        root,
-        &[
-            "cluster",
-            "gitops",
-            "add",
-            &format!("http://{}/a.git", silent.local_addr().unwrap()),
-            "--workspace",
-            "silent",
-        ],
-    );
-    let (mut waiting, _) = silent.accept().unwrap();
-    cluster.follow(&space, &["--every", "1h"]);
-    cluster.wait_for(root, &["runs", "ps"], |text| {
-        text.matches("succeeded").count() == 2
-    });
-    cluster.text(
-        root,
-        &["cluster", "gitops", "remove", "--workspace", "silent"],
-    );
-    // The connection ends with git.
-    let _ = waiting.read_to_end(&mut Vec::new());
+    follow_beside_a_stalled_remote(&cluster, &space);
 
     space.replace(
         FEATURE,
@@ -170,6 +147,35 @@ fn only_good_commits_of_a_branch_are_applied() {
     sync(4, "its secret was removed");
 
     check_unsafe_settings_are_rejected(&cluster, root);
+}
+
+fn follow_beside_a_stalled_remote(cluster: &Cluster, space: &Space) {
+    let root = space.root();
+
+    // This server never answers, and everything below happens meanwhile.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    cluster.text(
+        root,
+        &[
+            "cluster",
+            "gitops",
+            "add",
+            &format!("http://{}/a.git", silent.local_addr().unwrap()),
+            "--workspace",
+            "silent",
+        ],
+    );
+    let (mut waiting, _) = silent.accept().unwrap();
+    cluster.follow(space, &["--every", "1h"]);
+    cluster.wait_for(root, &["runs", "ps"], |text| {
+        text.matches("succeeded").count() == 2
+    });
+    cluster.text(
+        root,
+        &["cluster", "gitops", "remove", "--workspace", "silent"],
+    );
+    // The connection ends with git.
+    let _ = waiting.read_to_end(&mut Vec::new());
 }
 
 fn check_unsafe_settings_are_rejected(cluster: &Cluster, root: &Path) {

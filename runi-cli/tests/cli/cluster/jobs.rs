@@ -108,10 +108,7 @@ Scenario: copy
         ],
     );
     cluster.text(root, &["runs", "trigger", "load", "--wait"]);
-    let runs: Value =
-        serde_json::from_str(&cluster.text(root, &["runs", "--cluster", "--format", "json"]))
-            .unwrap();
-    let page = format!("run-{}.html", runs[0]["id"].as_str().unwrap());
+    let page = latest_run_page(&cluster, root);
     assert!(
         cluster
             .page("ola", &page)
@@ -179,6 +176,13 @@ Scenario: copy
             .contains("Examples of quarantined rows")
     );
     check_erasure_records(&cluster, root);
+}
+
+fn latest_run_page(cluster: &Cluster, root: &Path) -> String {
+    let runs: Value =
+        serde_json::from_str(&cluster.text(root, &["runs", "--cluster", "--format", "json"]))
+            .unwrap();
+    format!("run-{}.html", runs[0]["id"].as_str().unwrap())
 }
 
 fn erase_while_a_later_run_waits(cluster: &Cluster, root: &Path, erase: &[&str]) {

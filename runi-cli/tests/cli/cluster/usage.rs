@@ -4,6 +4,7 @@ use super::processes::{eventually, signal};
 use super::runs::endless;
 use super::tokens::two_herds;
 use super::{Cluster, SERVER};
+use crate::support::Space;
 use crate::telemetry::{Receiver, TRACE, TRACEPARENT};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -134,17 +135,7 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
     let roles = "meter = { members = [\"@bob\"], only = [\"read:metrics\"] }\nclerk = { members = [\"@cy\"], only = [\"read:cost\"] }";
     let space = two_herds(&format!("{roles}\n[budget]\nwarn = 1\nstop = 1_000"));
     let root = space.root();
-    space.replace(
-        "features/all.dsl",
-        "@herd(team)\nScenario: ours",
-        "@module(domain=shop)\n@herd(team)\nScenario: ours",
-    );
-    // Only a schedule can be late. This one is due once in four years.
-    space.replace(
-        "features/all.dsl",
-        "Scenario: theirs\n",
-        "Scenario: theirs\n  @schedule(\"0 0 29 2 *\")\n",
-    );
+    add_domain_and_schedule(&space);
     let (mut cluster, receiver) = (Cluster::new(), Receiver::start());
     cluster.start_with(&receiver, root);
     assert!(
@@ -240,6 +231,20 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
     cluster.wait_for(root, &["runs", "ps"], |listed| {
         listed.matches("succeeded").count() == 2
     });
+}
+
+fn add_domain_and_schedule(space: &Space) {
+    space.replace(
+        "features/all.dsl",
+        "@herd(team)\nScenario: ours",
+        "@module(domain=shop)\n@herd(team)\nScenario: ours",
+    );
+    // Only a schedule can be late. This one is due once in four years.
+    space.replace(
+        "features/all.dsl",
+        "Scenario: theirs\n",
+        "Scenario: theirs\n  @schedule(\"0 0 29 2 *\")\n",
+    );
 }
 
 fn check_usage_visibility(cluster: &Cluster, root: &Path, cpu: f64) {
