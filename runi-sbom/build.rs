@@ -1,4 +1,5 @@
-//! Lists the crates of `runi` with their versions, licences and checksums, for the SBOMs of artifacts.
+//! Lists the crates of `runi` with their versions, licences and checksums, for the SBOMs of
+//! artifacts.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -60,7 +61,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The SHA-256 checksum of each package in a `Cargo.lock`, by name and version. Our own crates have none.
+/// The SHA-256 checksum of each package in a `Cargo.lock`, by name and version. Our own crates have
+/// none.
 fn checksums(lock: &str) -> BTreeMap<(String, String), String> {
     let field = |package: &str, key: &str| {
         let prefix = format!("{key} = \"");

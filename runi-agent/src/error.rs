@@ -15,7 +15,8 @@ pub enum MountError {
     )]
     NoDataDirectory(String),
     #[error(
-        "the herd `{herd}` cannot use `{path}` on this agent; start the agent with `--data {herd}={path}`"
+        "the herd `{herd}` cannot use `{path}` on this agent; start the agent with \
+         `--data {herd}={path}`"
     )]
     NotAllowed { herd: String, path: PathBuf },
     #[error("`{0}` leaves the data directory")]

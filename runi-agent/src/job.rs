@@ -68,8 +68,9 @@ pub(crate) fn out_of_reach(
             .join(id);
         (pipelines.iter().any(|pipeline| pipeline.slug == *scenario) && !file.exists()).then(|| {
             format!(
-                "`{scenario}` has run on `{agent}` in a data directory that this agent does not see; move all of it into one that the agents \
-                 share, or, if it is deleted, say so there with `touch '{}'`",
+                "`{scenario}` has run on `{agent}` in a data directory that this agent does not \
+                 see; move all of it into one that the agents share, or, if it is deleted, say \
+                 so there with `touch '{}'`",
                 file.display()
             )
         })
@@ -113,7 +114,8 @@ impl AttemptOutcome {
         };
         if output.encoded_len() > MAX_JOB {
             let stderr = format!(
-                "warning: the report has more than {} MiB, so the cluster cannot pass it on; {outcome}",
+                "warning: the report has more than {} MiB, so the cluster cannot pass it on; \
+                 {outcome}",
                 MAX_JOB >> 20
             );
             output = JobOutput {

@@ -115,7 +115,10 @@ impl AttemptOutcome {
             .and_then(|record| record.error.as_ref())
             .is_some_and(|error| error.code == BROKERS_UNREACHABLE.id)
         {
-            self.reason.push_str("; `network` in `[isolation]` of the herd must list each broker with the address that it advertises");
+            self.reason.push_str(
+                "; `network` in `[isolation]` of the herd must list each broker \
+                 with the address that it advertises",
+            );
         }
         self
     }

@@ -1,4 +1,5 @@
-//! Tries to get out of a slice, or to use what a slice does not have. Each attempt is a process of its own.
+//! Tries to get out of a slice, or to use what a slice does not have. Each attempt is a process of
+//! its own.
 
 #![allow(clippy::unwrap_used)]
 

@@ -11,7 +11,8 @@ use runi_api::v1::Page;
 
 /// The Content Security Policy. Pages load only their own style and script, which backs up HTML
 /// escaping.
-pub(crate) const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src data:; form-action 'self'; base-uri 'none'";
+pub(crate) const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
+     img-src data:; form-action 'self'; base-uri 'none'";
 
 /// The names under which a node reaches itself.
 pub const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];

@@ -1,4 +1,5 @@
-//! The artifact of the workspace, artifacts that people name, and the keys and the policy to verify them with.
+//! The artifact of the workspace, artifacts that people name, and the keys and the policy to verify
+//! them with.
 
 use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::comparison::{now, today};
@@ -36,7 +37,8 @@ impl From<ContentsError> for CommandError {
     }
 }
 
-/// The artifact of the workspace, built if anything has changed. If the workspace has errors, prints them and fails.
+/// The artifact of the workspace, built if anything has changed. If the workspace has errors,
+/// prints them and fails.
 pub(crate) fn current(global: &GlobalArgs, shell: &Shell) -> Result<Artifact, CommandError> {
     let start = Instant::now();
     let root = workspace::root(global)?;
@@ -153,8 +155,9 @@ fn created(commit: i64) -> Result<i64, CommandError> {
     })
 }
 
-/// Whether an artifact has exactly the bytes that its commit gives. `false` if `HEAD` does not contain this commit, because a repository
-/// also has the commits of branches that nobody has reviewed.
+/// Whether an artifact has exactly the bytes that its commit gives. `false` if `HEAD` does not
+/// contain this commit, because a repository also has the commits of branches that nobody has
+/// reviewed.
 pub(crate) fn comes_from_its_commit(
     artifact: &Artifact,
     global: &GlobalArgs,
@@ -194,7 +197,8 @@ pub(crate) fn comes_from_its_commit(
     Ok(Artifact::open(&ArtifactReference::newest(temporary.path()))?.digest() == artifact.digest())
 }
 
-/// The keys and the policy of the caller: those of a file, or else those of the workspace in the selected directory. Never those of the artifact.
+/// The keys and the policy of the caller: those of a file, or else those of the workspace in the
+/// selected directory. Never those of the artifact.
 pub(crate) fn trust(
     policy: Option<&Path>,
     global: &GlobalArgs,
@@ -220,7 +224,8 @@ pub(crate) fn trust(
     })
 }
 
-/// The settings in the file of a policy, or else in `Runi.toml`. The paths in `[sigstore]` are absolute.
+/// The settings in the file of a policy, or else in `Runi.toml`. The paths in `[sigstore]` are
+/// absolute.
 pub(crate) fn settings(
     policy: Option<&Path>,
     global: &GlobalArgs,
@@ -237,8 +242,13 @@ fn read_settings(
         None => match WorkingCopy::find(global.directory()) {
             Some(root) => root.join(manifest::FILE),
             None => {
-                return Err(CommandError::usage("there is no `Runi.toml` here that says what is trusted")
-                    .hint("run this in the workspace; where there is none, `--policy FILE` names a file with `[keys]` and `[policy]`"));
+                return Err(CommandError::usage(
+                    "there is no `Runi.toml` here that says what is trusted",
+                )
+                .hint(
+                    "run this in the workspace; where there is none, `--policy FILE` names \
+                         a file with `[keys]` and `[policy]`",
+                ));
             }
         },
     };
@@ -295,7 +305,8 @@ pub(crate) fn open_verified(
     }
 }
 
-/// Compares an artifact with the policy, and with the version that ran in this directory. A registry could hide newer ones.
+/// Compares an artifact with the policy, and with the version that ran in this directory. A
+/// registry could hide newer ones.
 pub(crate) fn verify_here(
     reference: &ArtifactReference,
     artifact: &Artifact,
@@ -380,8 +391,8 @@ pub(crate) fn unpack(artifact: &Artifact, directory: &Path) -> Result<(), Comman
     Ok(())
 }
 
-/// Replaces pipelines by those that were compiled when the artifact was built, so that exactly what was tested runs. With other values of
-/// variables, there are none.
+/// Replaces pipelines by those that were compiled when the artifact was built, so that exactly what
+/// was tested runs. With other values of variables, there are none.
 pub(crate) fn use_plan(
     artifact: &Artifact,
     workspace: &Workspace,
@@ -396,7 +407,8 @@ pub(crate) fn use_plan(
             pipeline.clone_from(built);
         }
 
-        // A plan has only the digests of its plugins. If the artifact has other files, the plugin cannot start.
+        // A plan has only the digests of its plugins. If the artifact has other files, the plugin
+        // cannot start.
         for plugin in pipeline.plugins_mut() {
             if let Some(installed) = workspace
                 .environment()
@@ -433,7 +445,8 @@ fn last_run(artifact: &Artifact, root: &Path) -> Result<Option<SemanticVersion>,
     })
 }
 
-/// Remembers the version that runs, also an older one: whoever goes back by name wants to stay there.
+/// Remembers the version that runs, also an older one: whoever goes back by name wants to stay
+/// there.
 pub(crate) fn remember_run(artifact: &Artifact, root: &Path) -> Result<(), CommandError> {
     match artifact.parsed_version() {
         Some(version) if last_run(artifact, root)? != Some(version) => files::write(

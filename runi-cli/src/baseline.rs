@@ -1,11 +1,13 @@
-//! The earlier artifact with which a new one is compared. Whoever can write to a registry must not choose it, or any change could look harmless.
+//! The earlier artifact with which a new one is compared. Whoever can write to a registry must not
+//! choose it, or any change could look harmless.
 
 use crate::artifact::name;
 use crate::error::CommandError;
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
 use runi_sbom::{Artifact, ArtifactReference, TrustPolicy, VersionSelector, verify};
 
-/// The artifact `against`. Without a version, it is the newest one before `artifact`, and `None` if there is none.
+/// The artifact `against`. Without a version, it is the newest one before `artifact`, and `None` if
+/// there is none.
 pub(crate) fn open(
     against: &ArtifactReference,
     artifact: &Artifact,
@@ -45,9 +47,19 @@ pub(crate) fn open(
                 check.detail
             );
             return Err(CommandError::problems(message)
-                .hint(format!("if its key has expired, sign it again: `runi artifact sign {reference}`"))
-                .hint(format!("if you know that it is yours, name its digest: `--against {}@{}`", against.location, before.digest()))
-                .hint("if it is not yours, name your last version with `--against`, and find out who can write to the registry")
+                .hint(format!(
+                    "if its key has expired, sign it again: \
+                     `runi artifact sign {reference}`"
+                ))
+                .hint(format!(
+                    "if you know that it is yours, name its digest: `--against {}@{}`",
+                    against.location,
+                    before.digest()
+                ))
+                .hint(
+                    "if it is not yours, name your last version with `--against`, and find out \
+                     who can write to the registry",
+                )
                 .explained(NOT_VERIFIED.id));
         }
     }

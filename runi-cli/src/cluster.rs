@@ -23,8 +23,8 @@ pub(crate) struct ClusterSession {
     login: RefCell<SavedCredentials>,
 }
 
-/// How long a server may take for its first answer. A node can accept connections although its programs do not run. A server
-/// waits 3 s before it says that the cluster has no leader.
+/// How long a server may take for its first answer. A node can accept connections although its
+/// programs do not run. A server waits 3 s before it says that the cluster has no leader.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a call is repeated while the cluster elects a leader.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -110,8 +110,8 @@ impl ClusterSession {
         Ok(())
     }
 
-    /// Makes a call, and repeats it while the server does not answer or the cluster has no leader. The cluster may get the call twice, so a second
-    /// one must change nothing.
+    /// Makes a call, and repeats it while the server does not answer or the cluster has no leader.
+    /// The cluster may get the call twice, so a second one must change nothing.
     pub(crate) fn call<T>(
         &self,
         call: impl AsyncFnMut(&mut Client) -> Result<Response<T>, Status>,
@@ -193,7 +193,8 @@ impl ClusterSession {
                 no_leader = Some((status.clone(), address.clone()));
             }
 
-            // A connection may have been closed while this command did something else. The second call opens it again.
+            // A connection may have been closed while this command did something else. The second
+            // call opens it again.
             if !is_transient || unreachable > self.clients.borrow().len() {
                 // What a server has said explains more than that another one does not answer.
                 let (status, address) = no_leader
@@ -234,7 +235,8 @@ impl ClusterSession {
         result.map_err(|status: Status| refused(&status, &address))
     }
 
-    /// Waits until all runs have ended or their streams have caught up, and returns them. `changed` is called when one has to wait, and when it has ended.
+    /// Waits until all runs have ended or their streams have caught up, and returns them. `changed`
+    /// is called when one has to wait, and when it has ended.
     pub(crate) fn wait(
         &self,
         runs: &[Run],
@@ -271,7 +273,8 @@ impl ClusterSession {
         Ok(done)
     }
 
-    /// The run with this id, or else the last run of the scenario with this name. In a workspace, only its own scenarios count.
+    /// The run with this id, or else the last run of the scenario with this name. In a workspace,
+    /// only its own scenarios count.
     pub(crate) fn find_run(&self, name: &str, global: &GlobalArgs) -> Result<Run, CommandError> {
         if name.len() == 36 {
             return self.call(async |client| {
@@ -300,14 +303,22 @@ impl ClusterSession {
         };
         let found: Vec<&Scenario> = scenarios.iter().filter(is_wanted).collect();
         match found.as_slice() {
-            [] => Err(CommandError::usage(format!("the cluster does not run `{name}`, or you may not see it"))
-                .hint("`runi runs ps` lists your scenarios")),
-            [one] => one.last_run.clone().ok_or_else(|| CommandError::usage(format!("`{name}` has not run yet"))),
+            [] => Err(CommandError::usage(format!(
+                "the cluster does not run `{name}`, or you may not see it"
+            ))
+            .hint("`runi runs ps` lists your scenarios")),
+            [one] => one
+                .last_run
+                .clone()
+                .ok_or_else(|| CommandError::usage(format!("`{name}` has not run yet"))),
             [first, second, ..] => Err(CommandError::usage(format!(
                 "`{name}` runs in `{}` of `{}`, and in `{}` of `{}`",
                 first.environment, first.workspace, second.environment, second.workspace
             ))
-            .hint("use this command in the workspace with `--env`, or the id of a run, which `runi runs --cluster` shows")),
+            .hint(
+                "use this command in the workspace with `--env`, or the id of a run, which \
+                 `runi runs --cluster` shows",
+            )),
         }
     }
 }
@@ -349,18 +360,29 @@ pub(crate) fn refused(status: &Status, address: &str) -> CommandError {
     }
     match status.code() {
         Code::NotFound | Code::InvalidArgument => CommandError::usage(message),
-        Code::FailedPrecondition | Code::Aborted | Code::AlreadyExists | Code::PermissionDenied => CommandError::problems(message),
-        Code::Unauthenticated => CommandError::environment(message)
-            .hint("`runi login` gets new credentials; so do `runi cluster auth token` for a script, `runi cluster auth add` for an account, and `runi up` on the bootstrap node"),
-        _ if message.contains("leader") => CommandError::environment(message).hint("restart the other servers"),
+        Code::FailedPrecondition | Code::Aborted | Code::AlreadyExists | Code::PermissionDenied => {
+            CommandError::problems(message)
+        }
+        Code::Unauthenticated => CommandError::environment(message).hint(
+            "`runi login` gets new credentials; so do `runi cluster auth token` for a \
+                 script, `runi cluster auth add` for an account, and `runi up` on the bootstrap \
+                 node",
+        ),
+        _ if message.contains("leader") => {
+            CommandError::environment(message).hint("restart the other servers")
+        }
         _ => {
             let message = format!("the cluster at `{address}` does not answer: {message}");
-            CommandError::environment(message).hint("restart it with `runi up` and the same options, especially `--state` and `--data`")
+            CommandError::environment(message).hint(
+                "restart it with `runi up` and the same options, \
+                 especially `--state` and `--data`",
+            )
         }
     }
 }
 
-/// A request that starts runs only once, even if it is repeated. They join the trace that `TRACEPARENT` names.
+/// A request that starts runs only once, even if it is repeated. They join the trace that
+/// `TRACEPARENT` names.
 pub(crate) fn once<T: Clone>(message: T) -> impl Fn() -> Request<T> {
     let key = uuid::Uuid::new_v4().to_string();
     move || {

@@ -1,4 +1,5 @@
-//! Compares two versions for `runi diff`, `ci`, `changelog` and `contract bump`, and queries current data if requested.
+//! Compares two versions for `runi diff`, `ci`, `changelog` and `contract bump`, and queries
+//! current data if requested.
 
 use crate::cli::GlobalArgs;
 use crate::error::CommandError;
@@ -90,8 +91,8 @@ pub(crate) fn compare(
     })
 }
 
-/// The slugs of the scenarios that write other rows than in the base of a comparison, or that are new. If the base does not have the selected
-/// environment, the default one counts.
+/// The slugs of the scenarios that write other rows than in the base of a comparison, or that are
+/// new. If the base does not have the selected environment, the default one counts.
 pub(crate) fn changed_scenarios(
     request: &DiffRequest,
     global: &GlobalArgs,
@@ -129,7 +130,8 @@ pub(crate) fn changed_scenarios(
         .collect())
 }
 
-/// A workspace's directory in its repository, with a trailing `/`. Empty at the root, and without a repository.
+/// A workspace's directory in its repository, with a trailing `/`. Empty at the root, and without a
+/// repository.
 pub(crate) fn prefix(root: &Path) -> String {
     GitRepository::discover(root)
         .map_or_else(|_| String::new(), |repository| prefix_in(&repository))
@@ -142,7 +144,8 @@ fn prefix_in(repository: &GitRepository) -> String {
     }
 }
 
-/// The directory to compare in. A bare repository has no `Runi.toml` on disk, and two paths can be compared without a workspace.
+/// The directory to compare in. A bare repository has no `Runi.toml` on disk, and two paths can be
+/// compared without a workspace.
 fn root(request: &DiffRequest, global: &GlobalArgs) -> Result<PathBuf, CommandError> {
     let start = global.directory();
     if let Some(root) = WorkingCopy::find(start) {
@@ -156,7 +159,8 @@ fn root(request: &DiffRequest, global: &GlobalArgs) -> Result<PathBuf, CommandEr
     }
 }
 
-/// The workspace, and the pipelines of all scenarios without errors. `runi check` reports the others.
+/// The workspace, and the pipelines of all scenarios without errors. `runi check` reports the
+/// others.
 fn valid_pipelines(
     tree: &Arc<dyn FileTree>,
     environment: Option<&str>,

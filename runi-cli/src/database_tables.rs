@@ -29,13 +29,15 @@ pub(crate) fn system_of(path: &Path) -> Option<DatabaseSystem> {
     DatabaseSystem::of_file(&start)
 }
 
-/// The table of a path such as `/data/shop.db/orders`. `None` unless it starts with a database file.
+/// The table of a path such as `/data/shop.db/orders`. `None` unless it starts with a database
+/// file.
 pub(crate) fn table_in_file(path: &str) -> Option<DataLocation> {
     let (file, table) = path.rsplit_once('/')?;
     DataLocation::in_file(system_of(file.as_ref())?, file, table)
 }
 
-/// Reads the tables with these names, or all of them. `None` if `url` is not the address of a database of MySQL or Snowflake.
+/// Reads the tables with these names, or all of them. `None` if `url` is not the address of a
+/// database of MySQL or Snowflake.
 pub(crate) fn of_server(
     databases: &SqlConnector,
     connection: &str,

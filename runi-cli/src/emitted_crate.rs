@@ -1,4 +1,5 @@
-//! Writes the files of `runi compile --emit rust`. It only replaces files that it has written, and that nobody has changed since.
+//! Writes the files of `runi compile --emit rust`. It only replaces files that it has written, and
+//! that nobody has changed since.
 
 use crate::error::CommandError;
 use std::collections::BTreeMap;
@@ -44,7 +45,8 @@ pub(crate) fn write(
         return Err(refused("it has files that Runi has not written".to_owned()));
     }
 
-    // The directory may be part of an untrusted workspace, so neither its list nor a link may lead out of it.
+    // The directory may be part of an untrusted workspace, so neither its list nor a link may lead
+    // out of it.
     for path in earlier
         .keys()
         .copied()

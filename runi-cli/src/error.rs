@@ -99,7 +99,8 @@ impl CommandError {
         Self::new(Exit::Usage, message)
     }
 
-    /// A flag that the input makes irrelevant. Cases that are evident from the command line alone belong in `cli::applicability`.
+    /// A flag that the input makes irrelevant. Cases that are evident from the command line alone
+    /// belong in `cli::applicability`.
     pub(crate) fn ignored_flag(flag: &str, applies_to: &str) -> Self {
         Self::usage(format!("`{flag}` only applies to {applies_to}"))
             .hint(format!("remove `{flag}`"))

@@ -23,7 +23,8 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<(), CommandError> {
     runi_state::write_file(path, text.as_bytes()).map_err(CommandError::io("write", path))
 }
 
-/// Changes the text of `path`, which is relative to `root`. With `dry_run`, prints the change as a diff instead.
+/// Changes the text of `path`, which is relative to `root`. With `dry_run`, prints the change as a
+/// diff instead.
 pub(crate) fn change(
     root: &Path,
     path: &str,
@@ -44,8 +45,8 @@ pub(crate) fn change(
     write(&root.join(path), new)
 }
 
-/// Changes `Runi.toml` with `change`, which returns `None` if the text is not valid TOML, and calls `before` first. Several commands may do this at
-/// the same time.
+/// Changes `Runi.toml` with `change`, which returns `None` if the text is not valid TOML, and calls
+/// `before` first. Several commands may do this at the same time.
 pub(crate) fn change_manifest(
     root: &Path,
     change: impl FnOnce(&str) -> Option<String>,

@@ -1,6 +1,7 @@
 //! The private keys of the user: files below `~/.local/state/runi/keys`, or a variable in CI.
 //!
-//! A file is named by its public key. So the same key can have different names in different workspaces, and no new key replaces another one.
+//! A file is named by its public key. So the same key can have different names in different
+//! workspaces, and no new key replaces another one.
 
 use crate::comparison::today;
 use crate::error::CommandError;
@@ -50,8 +51,9 @@ pub(crate) fn create() -> Result<SigningKey, CommandError> {
     Ok(key)
 }
 
-/// The key or identity to sign with, and its name in the workspace: the one with this name, or the key of the variable, or else the only one that
-/// is neither replaced nor revoked. `option` is what people write before a name, such as `--key `.
+/// The key or identity to sign with, and its name in the workspace: the one with this name, or the
+/// key of the variable, or else the only one that is neither replaced nor revoked. `option` is what
+/// people write before a name, such as `--key `.
 pub(crate) fn load(
     name: Option<&str>,
     option: &str,
@@ -115,8 +117,13 @@ fn find(
     }
 
     let Some(path) = own(key) else {
-        return Err(unusable(format!("the private key of `{name}` is not on this machine"))
-            .hint("`runi artifact keys list` shows which ones you have, and `runi artifact keys generate NAME` creates one of your own"));
+        return Err(unusable(format!(
+            "the private key of `{name}` is not on this machine"
+        ))
+        .hint(
+            "`runi artifact keys list` shows which ones you have, and \
+                 `runi artifact keys generate NAME` creates one of your own",
+        ));
     };
     let pem = std::fs::read_to_string(&path).map_err(CommandError::io("read", &path))?;
     Ok((
@@ -173,7 +180,10 @@ fn choose(
             "you have no valid key that this workspace trusts for {}",
             purpose.as_str()
         ))
-        .hint("`runi artifact keys list` shows all keys, and `runi artifact keys generate NAME` creates one")),
+        .hint(
+            "`runi artifact keys list` shows all keys, and `runi artifact keys generate NAME` \
+             creates one",
+        )),
         several => {
             let names: Vec<String> = several
                 .iter()

@@ -1,5 +1,6 @@
-//! The output of `-v`: events of the libraries, and a line for each span when it ends, such as `source`, `stage`, `sink` or `run`.
-//! Without `-v`, only the events that tell why a run waits are printed.
+//! The output of `-v`: events of the libraries, and a line for each span when it ends, such as
+//! `source`, `stage`, `sink` or `run`. Without `-v`, only the events that tell why a run waits are
+//! printed.
 
 use crate::shell;
 use std::fmt::{Debug, Write};

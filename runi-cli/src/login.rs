@@ -26,7 +26,8 @@ pub(crate) struct SavedCredentials {
     token: String,
     /// A private key whose signatures the cluster accepts.
     signing_key: String,
-    /// Who confirms the owner of the account again when the token has expired. `None` if an administrator has created it.
+    /// Who confirms the owner of the account again when the token has expired. `None` if an
+    /// administrator has created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     renewal: Option<TokenRenewal>,
 }
@@ -57,7 +58,8 @@ impl SavedCredentials {
         })
     }
 
-    /// Logs in at a cluster with what a provider has confirmed. Without `provider`, the token cannot be renewed.
+    /// Logs in at a cluster with what a provider has confirmed. Without `provider`, the token
+    /// cannot be renewed.
     pub(crate) fn with(
         location: Location,
         provider: Option<&Provider>,
@@ -109,7 +111,8 @@ impl SavedCredentials {
             return Ok(false);
         }
 
-        // A provider accepts each refresh token only once, and other commands may renew the same login.
+        // A provider accepts each refresh token only once, and other commands may renew the same
+        // login.
         let path = Self::path()?.with_extension("lock");
         let lock = std::fs::File::create(&path).map_err(CommandError::io("write", &path))?;
         lock.lock().map_err(CommandError::io("lock", &path))?;
@@ -199,7 +202,8 @@ impl SavedCredentials {
         Self { addresses, ..self }
     }
 
-    /// Stores it as the credentials of the user. Those for another cluster are kept in a file of their own.
+    /// Stores it as the credentials of the user. Those for another cluster are kept in a file of
+    /// their own.
     pub(crate) fn replace(&self, shell: &Shell) -> Result<(), CommandError> {
         if let Some(other) = Self::read()?.filter(|known| known.authority != self.authority) {
             let kept = other.keep()?;
@@ -211,7 +215,8 @@ impl SavedCredentials {
         self.write()
     }
 
-    /// Moves the credentials to a file of their own, because those of another cluster take their place.
+    /// Moves the credentials to a file of their own, because those of another cluster take their
+    /// place.
     fn keep(&self) -> Result<PathBuf, CommandError> {
         let address = self.addresses.first().map_or("other", String::as_str);
         let since = std::time::SystemTime::now()

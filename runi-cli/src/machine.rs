@@ -1,4 +1,5 @@
-//! Faults of the machine that libraries report as a panic: a refused thread, too many open files, or a wrong clock.
+//! Faults of the machine that libraries report as a panic: a refused thread, too many open files,
+//! or a wrong clock.
 
 use crate::error::{CommandError, Exit};
 use crate::shell::write_stderr;
@@ -11,7 +12,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Ends the process with a clear message if the operating system has caused a panic.
 ///
-/// Other threads may wait for the one that panics, so the process cannot continue. The next run cleans up, as after a kill.
+/// Other threads may wait for the one that panics, so the process cannot continue. The next run
+/// cleans up, as after a kill.
 pub(crate) fn explain_panics() {
     let others = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
@@ -33,7 +35,8 @@ pub(crate) fn explain_panics() {
 /// Changes what two signals do. If the system refuses this, only the exit code is another one.
 pub(crate) fn handle_signals() {
     let always = Arc::new(AtomicBool::new(true));
-    // The standard library prints how many bytes of memory are missing and aborts, so nothing else can react.
+    // The standard library prints how many bytes of memory are missing and aborts, so nothing else
+    // can react.
     let _ = signal_hook::flag::register_conditional_shutdown(
         signal_hook::consts::SIGABRT,
         Exit::Environment as i32,
@@ -46,7 +49,8 @@ pub(crate) fn handle_signals() {
 /// The number of threads that a run needs on a machine with few cores.
 const THREADS: usize = 32;
 
-/// Fails if the system allows only few threads. A library would wait forever for a thread that cannot start.
+/// Fails if the system allows only few threads. A library would wait forever for a thread that
+/// cannot start.
 pub(crate) fn check_threads() -> Result<(), CommandError> {
     let (all, lock) = (AtomicUsize::new(0), RwLock::new(()));
     let outcome = std::thread::scope(|scope| {

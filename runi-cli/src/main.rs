@@ -33,12 +33,13 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// glibc grows the heap of each additional thread one page at a time, with a system call for each. That took a third of a warm `check`.
+/// glibc grows the heap of each additional thread one page at a time, with a system call for each.
+/// That took a third of a warm `check`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The planner recurses as deeply as expressions nest. Runi limits the nesting, but the default stacks are too small for it. Only the used
-/// part of a stack takes memory.
+/// The planner recurses as deeply as expressions nest. Runi limits the nesting, but the default
+/// stacks are too small for it. Only the used part of a stack takes memory.
 const STACK_SIZE: usize = 64 << 20;
 
 fn main() -> ExitCode {

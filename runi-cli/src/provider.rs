@@ -1,6 +1,7 @@
 //! Asks an identity provider to confirm who runs this command, with OAuth 2.0.
 //!
-//! A CI job has an identity of its own. People confirm theirs in a browser: on another device (RFC 8628), or on this one (RFC 8252, with PKCE).
+//! A CI job has an identity of its own. People confirm theirs in a browser: on another device (RFC
+//! 8628), or on this one (RFC 8252, with PKCE).
 
 use crate::error::CommandError;
 use crate::shell::Shell;
@@ -225,7 +226,8 @@ pub(crate) fn ask_user(
     confirmed(provider, &answer)
 }
 
-/// Waits until the provider sends the browser back to this machine, and returns the code that it brings.
+/// Waits until the provider sends the browser back to this machine, and returns the code that it
+/// brings.
 fn wait_for_browser(
     listener: &TcpListener,
     state: &str,

@@ -15,7 +15,8 @@ pub(crate) struct Shell {
     color: ColorChoice,
     quiet: bool,
     verbose: bool,
-    /// The first error when writing to stdout. It is `BrokenPipe` if the reader has stopped reading.
+    /// The first error when writing to stdout. It is `BrokenPipe` if the reader has stopped
+    /// reading.
     stdout_error: RefCell<Option<std::io::Error>>,
     /// What would have gone to stdout and to stderr, if a command on another machine prints it.
     recorded: Option<RefCell<(String, String)>>,
@@ -84,7 +85,8 @@ impl Shell {
         !self.quiet && !self.verbose && std::io::stderr().is_terminal()
     }
 
-    /// Writes a result to stdout. It is not an error if the reader stops reading (`| head`). [`Shell::finish`] reports other errors.
+    /// Writes a result to stdout. It is not an error if the reader stops reading (`| head`).
+    /// [`Shell::finish`] reports other errors.
     pub(crate) fn print(&self, text: &str) {
         let end = if text.is_empty() || text.ends_with('\n') {
             ""
@@ -162,7 +164,8 @@ impl Shell {
         }
     }
 
-    /// Says what a command does or has done, unless `--quiet` is set. `word` is a verb, and `text` continues it.
+    /// Says what a command does or has done, unless `--quiet` is set. `word` is a verb, and `text`
+    /// continues it.
     pub(crate) fn status(&self, tone: StatusTone, word: &str, text: &str) {
         self.message(&status_line(tone, word, text));
     }
@@ -213,8 +216,9 @@ pub(crate) fn write_stderr(colors: bool, text: &str) {
     let _ = writeln!(err, "{}", printable(text).trim_end_matches('\n'));
 }
 
-/// Escapes control characters except line breaks, tabs and colors. A text from a workspace could otherwise delete earlier lines, or send
-/// commands to the terminal. The escapes are also valid in JSON.
+/// Escapes control characters except line breaks, tabs and colors. A text from a workspace could
+/// otherwise delete earlier lines, or send commands to the terminal. The escapes are also valid in
+/// JSON.
 fn printable(text: &str) -> Cow<'_, str> {
     // These characters change the order of the text around them.
     let is_unsafe = |c: char| {

@@ -1,4 +1,5 @@
-//! Tells the receivers that the environment names about the runs of `runi run`, and says what they have missed.
+//! Tells the receivers that the environment names about the runs of `runi run`, and says what they
+//! have missed.
 
 use crate::render::text::plural;
 use crate::shell::Shell;
@@ -100,7 +101,8 @@ pub(crate) struct TelemetryExporter<'a> {
 struct OpenRun<'a> {
     run: RunTelemetry,
     pipeline: &'a Pipeline,
-    /// When its latest attempt has started, and the CPU time of this process then. `None` while it waits for another one.
+    /// When its latest attempt has started, and the CPU time of this process then. `None` while it
+    /// waits for another one.
     attempt: Option<(SystemTime, Option<u64>)>,
 }
 
@@ -188,7 +190,8 @@ impl<'a> TelemetryExporter<'a> {
         });
     }
 
-    /// Reports a finished batch of a stream. The command goes on, so the file with the metrics is written now.
+    /// Reports a finished batch of a stream. The command goes on, so the file with the metrics is
+    /// written now.
     pub(crate) fn batch(&mut self, record: &RunRecord) {
         self.begin(&record.slug, record.run_id.parse().unwrap_or_default());
         self.end_attempt(Some(record));
@@ -284,7 +287,8 @@ impl<'a> TelemetryExporter<'a> {
         run.work = WorkSummary::of(pipeline, &self.places, record);
     }
 
-    /// Changes the totals of a scenario. They are stored before they are pushed, so no later command pushes lower counters.
+    /// Changes the totals of a scenario. They are stored before they are pushed, so no later
+    /// command pushes lower counters.
     fn count(&mut self, run: &RunTelemetry, add: impl FnOnce(&mut ScenarioTotals)) {
         if !self.wants_metrics {
             return;
@@ -344,15 +348,16 @@ impl Drop for TelemetryExporter<'_> {
     }
 }
 
-/// Lets other commands wait until the file is closed. Where a file system has no locks, they can overwrite each other's counts.
+/// Lets other commands wait until the file is closed. Where a file system has no locks, they can
+/// overwrite each other's counts.
 fn lock_totals(root: &Path) -> Option<File> {
     let file =
         File::create(runi_state::writable_path(root, &format!("{TOTALS}/lock")).ok()?).ok()?;
     file.lock().ok().map(|()| file)
 }
 
-/// Does not wait for the disk, which would take longer than all other telemetry. ext4 also waits when a file is renamed over another one.
-/// Readers have the lock, so they never see a part.
+/// Does not wait for the disk, which would take longer than all other telemetry. ext4 also waits
+/// when a file is renamed over another one. Readers have the lock, so they never see a part.
 fn overwrite(path: &Path, mut json: Vec<u8>) -> io::Result<()> {
     let mut file = File::options()
         .create(true)

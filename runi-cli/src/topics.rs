@@ -36,7 +36,8 @@ fn invalid_name(topic: &str) -> CommandError {
         .hint("use letters, digits, `.`, `_` and `-`")
 }
 
-/// The contract of a topic, which has its name, and the format of its messages. `None` if it has neither a schema nor JSON objects.
+/// The contract of a topic, which has its name, and the format of its messages. `None` if it has
+/// neither a schema nor JSON objects.
 pub(crate) fn contract(
     kafka: &KafkaConnector,
     connection: &str,
@@ -74,7 +75,8 @@ pub(crate) fn contract(
                 },
             )?;
 
-            // A later message can have the same key, and a source without an end can only check keys within a window.
+            // A later message can have the same key, and a source without an end can only check
+            // keys within a window.
             imported
                 .contracts
                 .iter_mut()
@@ -125,7 +127,8 @@ pub(crate) fn contract(
         },
     )?;
 
-    // Other versions of the schema may lack a field that has a default, and any field of Protobuf. It is null in their messages.
+    // Other versions of the schema may lack a field that has a default, and any field of Protobuf.
+    // It is null in their messages.
     let fields = imported
         .contracts
         .iter_mut()

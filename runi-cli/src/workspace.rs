@@ -1,4 +1,5 @@
-//! Opens and checks the workspace, selects scenarios, and prints diagnostics. Most commands begin with this.
+//! Opens and checks the workspace, selects scenarios, and prints diagnostics. Most commands begin
+//! with this.
 
 use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::comparison;
@@ -23,8 +24,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The directory of the workspace's `Runi.toml`. An artifact runs in the selected directory, which need not have one, and later commands find its
-/// runs there.
+/// The directory of the workspace's `Runi.toml`. An artifact runs in the selected directory, which
+/// need not have one, and later commands find its runs there.
 pub(crate) fn root(global: &GlobalArgs) -> Result<PathBuf, CommandError> {
     let start = existing_directory(global)?;
     if global.files.is_some() {
@@ -73,8 +74,8 @@ pub(crate) fn check(global: &GlobalArgs) -> Result<(Workspace, CheckReport), Com
     Ok((workspace, report))
 }
 
-/// The pipelines of the selected scenarios, in execution order. If one of them has errors, prints them and fails.
-/// Their data may be missing.
+/// The pipelines of the selected scenarios, in execution order. If one of them has errors, prints
+/// them and fails. Their data may be missing.
 pub(crate) fn select_pipelines(
     global: &GlobalArgs,
     selectors: &[String],
@@ -89,8 +90,9 @@ pub(crate) fn select_pipelines(
     }
 }
 
-/// The selected scenarios. If there are errors, prints them. With `json`, they are an object on stdout, so that a program always gets one
-/// document. `keep_going` is as in [`Workspace::runnable`].
+/// The selected scenarios. If there are errors, prints them. With `json`, they are an object on
+/// stdout, so that a program always gets one document. `keep_going` is as in
+/// [`Workspace::runnable`].
 pub(crate) fn select(
     global: &GlobalArgs,
     selectors: &[String],
@@ -116,7 +118,8 @@ pub(crate) fn select(
         return Ok((workspace, selected));
     }
 
-    // These warnings are about rows that a run would remove, so they cannot wait for the next `runi check`.
+    // These warnings are about rows that a run would remove, so they cannot wait for the next
+    // `runi check`.
     let is_selected = |path: &str| {
         selected
             .pipelines
@@ -142,7 +145,8 @@ pub(crate) fn select(
     }
 
     if workspace.scenarios().next().is_none() {
-        // The scenarios may be in files outside of the configured directories. Show the warnings about those.
+        // The scenarios may be in files outside of the configured directories. Show the warnings
+        // about those.
         report
             .diagnostics
             .retain(|diagnostic| diagnostic.code == MISPLACED_FILE.id);
@@ -239,7 +243,8 @@ pub(crate) fn connector_settings(
     }
 }
 
-/// How a data file, or the directory of a table, is read. `key` is the reference of the secret that encrypts the file.
+/// How a data file, or the directory of a table, is read. `key` is the reference of the secret that
+/// encrypts the file.
 pub(crate) fn data_location(
     global: &GlobalArgs,
     data: &str,
@@ -254,8 +259,14 @@ pub(crate) fn data_location(
         Some(location) => location,
         None if path.is_dir() => DataLocation::new(text, StorageFormat::Delta),
         None => {
-            return Err(CommandError::usage(format!("the format of `{}` cannot be detected", path.display()))
-                .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file, the directory of a Delta table, or a table of a database file: `shop.db/orders`"));
+            return Err(CommandError::usage(format!(
+                "the format of `{}` cannot be detected",
+                path.display()
+            ))
+            .hint(
+                "use a .csv, .tsv, .jsonl, .parquet or .arrow file, the directory of a \
+                     Delta table, or a table of a database file: `shop.db/orders`",
+            ));
         }
     };
 
@@ -278,8 +289,9 @@ pub(crate) fn diagnostics_json(report: &CheckReport) -> serde_json::Value {
     render::json_value(&report.diagnostics, &report.sources)
 }
 
-/// Prints diagnostics: machine-readable formats to stdout, text to stderr. `prefix` is the workspace's directory in its repository, because
-/// paths in SARIF and on GitHub are relative to the repository.
+/// Prints diagnostics: machine-readable formats to stdout, text to stderr. `prefix` is the
+/// workspace's directory in its repository, because paths in SARIF and on GitHub are relative to
+/// the repository.
 pub(crate) fn print_diagnostics(
     report: &CheckReport,
     format: DiagnosticFormat,
@@ -336,7 +348,8 @@ pub(crate) fn exit_code(report: &CheckReport, deny_warnings: bool) -> Exit {
     }
 }
 
-/// If a file cannot be read, the machine has to be corrected first, and the other errors may only follow from this.
+/// If a file cannot be read, the machine has to be corrected first, and the other errors may only
+/// follow from this.
 pub(crate) fn exit_of_errors(errors: &[Diagnostic]) -> Exit {
     if errors.iter().any(is_unreadable) {
         Exit::Environment

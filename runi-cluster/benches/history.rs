@@ -1,10 +1,12 @@
-//! Gives each scenario of a stopped server a history, as if it had run for months. Running a million times would take days.
+//! Gives each scenario of a stopped server a history, as if it had run for months. Running a
+//! million times would take days.
 //!
 //! ```text
 //! history STATE RUNS
 //! ```
 //!
-//! Each run that waits succeeds, or fails if it is a hundredth one. `RUNS` is how many runs each scenario has afterwards.
+//! Each run that waits succeeds, or fails if it is a hundredth one. `RUNS` is how many runs each
+//! scenario has afterwards.
 #![allow(clippy::print_stdout)] // This is a program.
 
 use prost::Message;

@@ -1,4 +1,5 @@
-//! Calls a cluster of Runi or etcd as often as it answers, and prints how often that is, and how long the calls take, as JSON.
+//! Calls a cluster of Runi or etcd as often as it answers, and prints how often that is, and how
+//! long the calls take, as JSON.
 //!
 //! ```text
 //! load KIND ADDRESSES CLIENTS SECONDS [CREDENTIALS]
@@ -8,11 +9,12 @@
 //! load etcd-read 127.0.0.1:2379,127.0.0.1:2389 16 5
 //! ```
 //!
-//! A put stores 256 bytes, and a read sees all earlier puts. Each client has a connection of its own, and makes one call at a time. If a call
-//! fails, the client repeats it at the next address. Its time is that until it succeeds, so `max_ms` is the longest time without a leader.
+//! A put stores 256 bytes, and a read sees all earlier puts. Each client has a connection of its
+//! own, and makes one call at a time. If a call fails, the client repeats it at the next address.
+//! Its time is that until it succeeds, so `max_ms` is the longest time without a leader.
 //!
-//! `agents` joins a cluster with simulated agents, prints `ready`, waits until they have got this number of runs, and prints how many there were
-//! per second.
+//! `agents` joins a cluster with simulated agents, prints `ready`, waits until they have got this
+//! number of runs, and prints how many there were per second.
 #![allow(clippy::print_stdout)] // This is a program.
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -61,7 +63,8 @@ enum Client {
 }
 
 impl Client {
-    /// `credentials` is the content of a file of `runi cluster auth add`. etcd needs only the certificate in it, and without credentials no encryption.
+    /// `credentials` is the content of a file of `runi cluster auth add`. etcd needs only the
+    /// certificate in it, and without credentials no encryption.
     fn new(
         kind: &str,
         address: &str,

@@ -1,7 +1,8 @@
 //! The connectors of plugins.
 //!
-//! A source asks for one page after the other. A sink stages its rows, and passes them on in batches when the run publishes. If this is
-//! interrupted, the next run passes all of them on again, with the same names of batches.
+//! A source asks for one page after the other. A sink stages its rows, and passes them on in
+//! batches when the run publishes. If this is interrupted, the next run passes all of them on
+//! again, with the same names of batches.
 
 use crate::common::staged;
 use arrow::ipc::reader::FileReader;
@@ -86,7 +87,8 @@ impl PluginConnector {
         }
     }
 
-    /// The code and the hosts are always those of the workspace. So a plugin that was corrected completes the publish at which it has failed.
+    /// The code and the hosts are always those of the workspace. So a plugin that was corrected
+    /// completes the publish at which it has failed.
     fn connect<'a>(
         &self,
         location: &'a DataLocation,
@@ -250,7 +252,8 @@ impl Source for PluginConnector {
             Some(pages) => pages,
             None => {
                 let fetched = Arc::new(self.fetch(spec)?);
-                // If another run was faster, both use its rows, so that each finds the same ones again.
+                // If another run was faster, both use its rows, so that each finds the same ones
+                // again.
                 let mut open = lock(&self.open);
                 open.retain(|(_, pages)| pages.strong_count() > 0);
                 let other = open
@@ -279,7 +282,8 @@ impl TransactionalSink for PluginConnector {
         &self,
         spec: &SinkSpec<'_>,
     ) -> Result<Box<dyn SinkWriter<PluginCommitPlan>>, StorageError> {
-        // After the decision of the run, a missing secret or program would block the output until somebody corrects it.
+        // After the decision of the run, a missing secret or program would block the output until
+        // somebody corrects it.
         let connection = self.connect(spec.location)?;
         connection.host.prepare()?;
 

@@ -1,7 +1,8 @@
 //! Finds sinks that append to a table and no longer recognize the batch that they added last.
 //!
-//! The table remembers that batch by the names of the workspace, the environment, the scenario and the sink, and by the data that the
-//! scenario has read. If one of them changes, the next run adds rows that the table may already have.
+//! The table remembers that batch by the names of the workspace, the environment, the scenario and
+//! the sink, and by the data that the scenario has read. If one of them changes, the next run adds
+//! rows that the table may already have.
 
 use super::change::{ChangedItem, ItemChange};
 use super::impact::data_path::DataPath;
@@ -42,7 +43,8 @@ pub(super) fn forgotten([old, new]: [VersionPlans<'_>; 2], plan: &Pipeline) -> V
     sinks.filter_map(change).collect()
 }
 
-/// The sink of the old version that has appended to the same table: the one of the same name, or else one that no longer exists.
+/// The sink of the old version that has appended to the same table: the one of the same name, or
+/// else one that no longer exists.
 fn earlier_sink<'p>(
     [old, new]: [&'p [Pipeline]; 2],
     wanted: AppendSink<'_>,

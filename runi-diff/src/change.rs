@@ -67,9 +67,11 @@ pub struct FileSpan {
 pub struct ItemChange {
     pub rule: &'static CompatibilityRule,
     pub item: ChangedItem,
-    /// The changed part of the item: a field (`price`, `legs.id`), a step or a sink. Empty for the item as a whole.
+    /// The changed part of the item: a field (`price`, `legs.id`), a step or a sink. Empty for the
+    /// item as a whole.
     pub part: String,
-    /// One sentence without a full stop that contains both values: "`price` is now `int32`, was `int64`".
+    /// One sentence without a full stop that contains both values: "`price` is now `int32`, was
+    /// `int64`".
     pub message: String,
     /// Starts as the rule's verdict; some cases override it.
     pub consumer: CompatibilityVerdict,
@@ -78,7 +80,8 @@ pub struct ItemChange {
     pub after: Option<FileSpan>,
     /// How to check the change against current data.
     pub question: Option<ProbeQuery>,
-    /// The changed columns, whose consumers are affected. Empty when the change concerns all columns or none.
+    /// The changed columns, whose consumers are affected. Empty when the change concerns all
+    /// columns or none.
     pub columns: Vec<String>,
 }
 

@@ -1,4 +1,5 @@
-//! Runs a comparison: matches the items of both versions by name, compares and judges them, and finds what the changes affect.
+//! Runs a comparison: matches the items of both versions by name, compares and judges them, and
+//! finds what the changes affect.
 
 mod draft;
 mod judge_draft;
@@ -40,7 +41,8 @@ pub struct CompareOptions<'a> {
     pub today: Date,
     /// Overrides the history in `@compatibility`.
     pub history: Option<CompatibilityHistory>,
-    /// Creates the engine that types SQL. Called only if a feature or the text of a rule differs, or a plan is needed.
+    /// Creates the engine that types SQL. Called only if a feature or the text of a rule differs,
+    /// or a plan is needed.
     pub make_engine: MakeEngine<'a>,
 }
 
@@ -221,7 +223,8 @@ fn problems(pair: &SidePair, before: &ParsedFiles, after: &ParsedFiles) -> Vec<D
     .collect()
 }
 
-/// Adds the errors that environments cause, unless the file already has an error or a finding about the same location.
+/// Adds the errors that environments cause, unless the file already has an error or a finding about
+/// the same location.
 fn add_errors(plans: &mut ComparedPlans, errors: Vec<Diagnostic>, after: &ParsedFiles) {
     let is_known = |error: &Diagnostic| {
         let path = error.span.path.as_str();
@@ -258,7 +261,8 @@ fn seeds(drafts: &[DraftItemDiff], before: &ParsedFiles, after: &ParsedFiles) ->
         .extend(have_writers.map(|draft| draft.item.name.clone()));
 
     for (path, feature) in before.features.iter().chain(&after.features) {
-        // Includes moved and reformatted files, because only a comparison can tell that their meaning is the same.
+        // Includes moved and reformatted files, because only a comparison can tell that their
+        // meaning is the same.
         seeds.paths.insert(path.to_string());
         seeds
             .names
@@ -268,7 +272,8 @@ fn seeds(drafts: &[DraftItemDiff], before: &ParsedFiles, after: &ParsedFiles) ->
     seeds
 }
 
-/// A new field is compatible if scenarios write all data that is read under the contract, and this data fits.
+/// A new field is compatible if scenarios write all data that is read under the contract, and this
+/// data fits.
 fn settle_new_fields(drafts: &mut [DraftItemDiff], plans: &[Pipeline]) {
     for draft in drafts
         .iter_mut()
@@ -285,7 +290,8 @@ fn settle_new_fields(drafts: &mut [DraftItemDiff], plans: &[Pipeline]) {
     }
 }
 
-/// Whether the drafts have the same change, or one that explains why a part of the scenario runs differently.
+/// Whether the drafts have the same change, or one that explains why a part of the scenario runs
+/// differently.
 fn is_reported(drafts: &[DraftItemDiff], found: &ScenarioChange) -> bool {
     let ScenarioChange { change, uses, .. } = found;
     let is_same = |other: &ItemChange| other.rule.id == change.rule.id && other.part == change.part;
@@ -310,7 +316,8 @@ fn is_reported(drafts: &[DraftItemDiff], found: &ScenarioChange) -> bool {
     })
 }
 
-/// Sets the impact of each finding. Extends the plans if other workspaces lead to more features of this one.
+/// Sets the impact of each finding. Extends the plans if other workspaces lead to more features of
+/// this one.
 fn add_impact(
     diff: &mut WorkspaceDiff,
     pair: &SidePair,
@@ -379,7 +386,8 @@ fn add_impact(
             .for_each(|package| index.add_package(package));
         findings.for_each(|finding| finding.impact = index.change_hits(&finding.change));
 
-        // Skip problems that were already reported for the old version or for this workspace's plans.
+        // Skip problems that were already reported for the old version or for this workspace's
+        // plans.
         let key = |problem: &Diagnostic| (problem.code.clone(), problem.span.path.clone());
         let reported: BTreeSet<(String, String)> = diff.problems.iter().map(key).collect();
         diff.problems.extend(
@@ -393,8 +401,9 @@ fn add_impact(
 
 /// Whether the affected locations of a change are in the new plans.
 ///
-/// Existing consumers are in the old plans. Only items that the old version does not have are looked up in the new plans. If a step has new
-/// requirements, its existing uses may no longer compile, so they are looked up in the old plans too.
+/// Existing consumers are in the old plans. Only items that the old version does not have are
+/// looked up in the new plans. If a step has new requirements, its existing uses may no longer
+/// compile, so they are looked up in the old plans too.
 fn needs_new_plans(change: &ItemChange) -> bool {
     let adds_requirements = change.item.kind == ItemKind::Step
         && change.rule.id != I001.id

@@ -1,7 +1,8 @@
-//! Finds scenarios that run differently because of a change elsewhere, such as another step with the same name or a new file that matches
-//! the path of a source.
+//! Finds scenarios that run differently because of a change elsewhere, such as another step with
+//! the same name or a new file that matches the path of a source.
 //!
-//! The texts of such a scenario do not show the change, so the compiled pipelines of both versions are compared.
+//! The texts of such a scenario do not show the change, so the compiled pipelines of both versions
+//! are compared.
 
 use super::change::{ChangedItem, ItemChange};
 use super::feature::{PipelineDifference, differences};
@@ -16,7 +17,8 @@ use runi_model::ir::{Pipeline, SinkColumn, SinkNode, SourceNode};
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeSet;
 
-/// The changes of scenarios that both versions have. Also contains what the texts of a scenario show, which the caller leaves out.
+/// The changes of scenarios that both versions have. Also contains what the texts of a scenario
+/// show, which the caller leaves out.
 pub(super) fn changes(
     workspaces: [&Workspace; 2],
     plans: [&[Pipeline]; 2],
@@ -113,8 +115,8 @@ pub(super) fn new_inputs(
     changes
 }
 
-/// Whether scenarios write all data that is read under this contract, either with values that fit the new field, or without it where the
-/// contract allows that.
+/// Whether scenarios write all data that is read under this contract, either with values that fit
+/// the new field, or without it where the contract allows that.
 pub(super) fn has_fitting_data(plans: &[Pipeline], contract: &str, new_field: &str) -> bool {
     let fits = |source: &SourceNode, contract: &Contract| {
         // Nested fields are always optional.

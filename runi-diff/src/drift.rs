@@ -1,7 +1,8 @@
 //! Finds sinks and steps that matched an unchanged contract in the old version but no longer do.
 //!
-//! The compiler checks each sink against its contract, so this module only looks for new errors of that kind. They are reported at the
-//! sink, whether a scenario, a reusable step or the contract of a source caused them.
+//! The compiler checks each sink against its contract, so this module only looks for new errors of
+//! that kind. They are reported at the sink, whether a scenario, a reusable step or the contract of
+//! a source caused them.
 
 use super::change::{ChangedItem, FileSpan, ItemChange};
 use super::scenario_change::{ScenarioChange, find_sink, find_span};
@@ -138,7 +139,8 @@ fn mismatch(workspace: &Workspace, problem: &Diagnostic) -> Option<ContractMisma
     })
 }
 
-/// The sink, or the step with a contract, at this range. Returns its name, and whether it is a sink.
+/// The sink, or the step with a contract, at this range. Returns its name, and whether it is a
+/// sink.
 fn part_at(scenario: &ScenarioDef, range: TextRange) -> Option<(String, bool)> {
     if let Some(sink) = scenario
         .sinks
@@ -175,7 +177,8 @@ fn find_part(workspace: &Workspace, mismatch: &ContractMismatch) -> Option<FileS
     })
 }
 
-/// Whether the field is the same in both versions of the contract. If it is not, the change of the contract is reported instead.
+/// Whether the field is the same in both versions of the contract. If it is not, the change of the
+/// contract is reported instead.
 fn is_field_unchanged(mismatch: &ContractMismatch, parsed: [&ParsedFiles; 2]) -> bool {
     let name = &mismatch.contract;
     match parsed.map(|parsed| parsed.contracts.get(name)) {

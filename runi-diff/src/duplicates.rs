@@ -10,7 +10,8 @@ use runi_lang::workspace::files::FileRole;
 use runi_model::diagnostics::workspace::duplicate_contract;
 use std::sync::Arc;
 
-/// Excludes duplicate contracts from the new version, and reports them. They are neither new nor comparable.
+/// Excludes duplicate contracts from the new version, and reports them. They are neither new nor
+/// comparable.
 ///
 /// # Errors
 /// If the side cannot be listed, or a file is missing from the git repository.

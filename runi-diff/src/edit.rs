@@ -6,7 +6,8 @@ use runi_lang::workspace::manifest::{KeyOwner, KeylessIdentity, TrustedKey};
 use runi_model::scalar::SemanticVersion;
 use std::ops::Range;
 
-/// Replaces the `@version` of a contract. `None` if the file does not contain the contract, or the contract has no `@version`.
+/// Replaces the `@version` of a contract. `None` if the file does not contain the contract, or the
+/// contract has no `@version`.
 #[must_use]
 pub fn with_version(text: &str, contract: &str, version: SemanticVersion) -> Option<String> {
     let FileItems::Contracts(file) = read_model("", FileKind::Contract, text).items else {
@@ -23,7 +24,8 @@ pub fn with_version(text: &str, contract: &str, version: SemanticVersion) -> Opt
     ))
 }
 
-/// Replaces `[workspace] version` in `Runi.toml`, and keeps layout and comments. `None` if it has no version.
+/// Replaces `[workspace] version` in `Runi.toml`, and keeps layout and comments. `None` if it has
+/// no version.
 #[must_use]
 pub fn with_workspace_version(text: &str, version: SemanticVersion) -> Option<String> {
     let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
@@ -38,7 +40,8 @@ pub fn with_workspace_version(text: &str, version: SemanticVersion) -> Option<St
     Some(manifest.to_string())
 }
 
-/// Replaces the key `name` under `[keys]` in `Runi.toml`, or adds it. `None` if the text is not valid.
+/// Replaces the key `name` under `[keys]` in `Runi.toml`, or adds it. `None` if the text is not
+/// valid.
 #[must_use]
 pub fn with_key(text: &str, name: &str, key: &TrustedKey) -> Option<String> {
     let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
@@ -96,7 +99,8 @@ pub fn with_key(text: &str, name: &str, key: &TrustedKey) -> Option<String> {
     Some(manifest.to_string())
 }
 
-/// Adds a package to `[packages]` in `Runi.toml`, with these settings. `None` if the text is not valid.
+/// Adds a package to `[packages]` in `Runi.toml`, with these settings. `None` if the text is not
+/// valid.
 #[must_use]
 pub fn with_package(text: &str, name: &str, settings: &[(&str, &str)]) -> Option<String> {
     let mut manifest: toml_edit::DocumentMut = text.parse().ok()?;
@@ -123,15 +127,16 @@ pub fn with_plugin(text: &str, name: &str) -> Option<String> {
     Some(manifest.to_string())
 }
 
-/// A table of tables. An ordinary one would be written as a header without entries, such as `[keys]`.
+/// A table of tables. An ordinary one would be written as a header without entries, such as
+/// `[keys]`.
 fn implicit_table() -> toml_edit::Item {
     let mut table = toml_edit::Table::new();
     table.set_implicit(true);
     toml_edit::Item::Table(table)
 }
 
-/// Replaces one contract of a file with its version in `source`, or appends it if the file lacks it. `None` if `source` does not contain
-/// the contract.
+/// Replaces one contract of a file with its version in `source`, or appends it if the file lacks
+/// it. `None` if `source` does not contain the contract.
 #[must_use]
 pub fn with_contract(text: &str, contract: &str, source: &str) -> Option<String> {
     let new = source.get(contract_range(source, contract)?)?.trim();

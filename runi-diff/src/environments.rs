@@ -1,8 +1,10 @@
-//! Finds effects of environments and herds that the comparison of features does not show: a variable that moves a sink, a new mask key, a
-//! quarantine that now contains raw rows, a renamed source that loses its settings, or an error.
+//! Finds effects of environments and herds that the comparison of features does not show: a
+//! variable that moves a sink, a new mask key, a quarantine that now contains raw rows, a renamed
+//! source that loses its settings, or an error.
 //!
-//! The plans of both versions are compared in each environment that changed, and for changed features also in all others. Differences are
-//! reported for the affected scenario, if possible under the same rules as if the feature had changed.
+//! The plans of both versions are compared in each environment that changed, and for changed
+//! features also in all others. Differences are reported for the affected scenario, if possible
+//! under the same rules as if the feature had changed.
 
 use super::batches::{self, VersionPlans};
 use super::change::{ChangedItem, ItemChange};
@@ -33,7 +35,8 @@ use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The scenario, the id of the rule, the part and the message. Equal effects in several environments are one change.
+/// The scenario, the id of the rule, the part and the message. Equal effects in several
+/// environments are one change.
 type EffectKey = (String, &'static str, String, String);
 
 /// What environments and herds cause.
@@ -144,7 +147,8 @@ pub(super) fn effects_of_settings(
     Ok(found.into_effects())
 }
 
-/// The effects of changed files in environments whose settings did not change. Those that do the same as the selected one are left out.
+/// The effects of changed files in environments whose settings did not change. Those that do the
+/// same as the selected one are left out.
 ///
 /// # Errors
 /// If a side cannot be opened.

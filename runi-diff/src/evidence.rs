@@ -18,10 +18,11 @@ struct ContractData<'p> {
     is_external: bool,
 }
 
-/// Answers the questions of all findings with the data that the pipelines read and write. Data that cannot be read is listed in
-/// [`WorkspaceDiff::unchecked`] and is not an error.
+/// Answers the questions of all findings with the data that the pipelines read and write. Data that
+/// cannot be read is listed in [`WorkspaceDiff::unchecked`] and is not an error.
 ///
-/// If `denies_inference` is set, no rows are counted by a sensitive column, because the counts would tell its values.
+/// If `denies_inference` is set, no rows are counted by a sensitive column, because the counts
+/// would tell its values.
 pub fn add_evidence(
     diff: &mut WorkspaceDiff,
     data: &dyn DataProbe,
@@ -141,8 +142,8 @@ fn stop_reason(
     }
 }
 
-/// Fields whose actual type differs and that the new contract does not allow to be cast, with a description of the difference. For these,
-/// the run stops even if all values would fit.
+/// Fields whose actual type differs and that the new contract does not allow to be cast, with a
+/// description of the difference. For these, the run stops even if all values would fit.
 fn uncastable_fields(
     data: &dyn DataProbe,
     probe: &ProbeTarget<'_>,
@@ -165,7 +166,8 @@ fn uncastable_fields(
         .collect()
 }
 
-/// Compares the declared columns of every source with the actual ones. `level` is the workspace's level for drift.
+/// Compares the declared columns of every source with the actual ones. `level` is the workspace's
+/// level for drift.
 pub fn add_live_drift(
     diff: &mut WorkspaceDiff,
     data: &dyn DataProbe,
@@ -262,7 +264,8 @@ fn contract_data<'p>(pipelines: &'p [Pipeline], contract: &str) -> Vec<ContractD
     found
 }
 
-/// Columns whose values must not be shown: those that are sensitive in either version, under all their old and new names.
+/// Columns whose values must not be shown: those that are sensitive in either version, under all
+/// their old and new names.
 fn sensitive_columns(before: Option<&Contract>, after: &Contract) -> Vec<String> {
     let mut columns: BTreeSet<String> = before
         .into_iter()

@@ -37,7 +37,8 @@ impl FindingDecision {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize)]
 pub struct ImpactHit {
     pub scenario: String,
-    /// The scenario's file, relative to the compared workspace. Starts with `../` if `package` is outside it.
+    /// The scenario's file, relative to the compared workspace. Starts with `../` if `package` is
+    /// outside it.
     pub path: String,
     /// The line of the step, source or sink, from 1.
     pub line: u32,

@@ -1,4 +1,5 @@
-//! Compares the files of goldens. They are data, so they do not belong to the files that are compared otherwise.
+//! Compares the files of goldens. They are data, so they do not belong to the files that are
+//! compared otherwise.
 
 use super::change::{ChangedItem, FileSpan, ItemChange};
 use super::feature::named_arguments;
@@ -20,7 +21,8 @@ use std::sync::Arc;
 /// # Errors
 /// If the new version cannot be listed.
 pub(super) fn changes(pair: &SidePair) -> Result<Vec<ScenarioChange>, RequestError> {
-    // A partial clone may lack features that did not change. Those that changed are reported elsewhere if they cannot be read.
+    // A partial clone may lack features that did not change. Those that changed are reported
+    // elsewhere if they cannot be read.
     let text = |path: Arc<str>| -> Option<FileText> {
         let text = String::from_utf8(pair.head.tree.read(&path).ok()?).ok()?;
         text.contains("@golden").then(|| (path, text.into()))
@@ -98,7 +100,8 @@ fn golden_change(
     })
 }
 
-/// Compares the rows of one file. `None` if they are the same, or if one of the versions cannot be read.
+/// Compares the rows of one file. `None` if they are the same, or if one of the versions cannot be
+/// read.
 fn file_change(pair: &SidePair, path: &str) -> Option<(&'static CompatibilityRule, String)> {
     // The ends of lines depend on git's settings.
     let rows = |bytes: Vec<u8>| {

@@ -1,4 +1,5 @@
-//! Finds earlier versions of a contract in git. The contract is followed by name, even if its file moved.
+//! Finds earlier versions of a contract in git. The contract is followed by name, even if its file
+//! moved.
 
 use super::change::ItemChange;
 use super::contract::{MakeEngine, compare_located};
@@ -49,7 +50,8 @@ enum ContractState {
     Valid(ParsedContract),
 }
 
-/// Looks for a contract in one file. A file that is missing from a partial clone is an error, not an absent contract.
+/// Looks for a contract in one file. A file that is missing from a partial clone is an error, not
+/// an absent contract.
 fn find_in_file(tree: &dyn FileTree, path: &str, name: &str) -> Result<ContractState, GitError> {
     let bytes = match tree.read(path) {
         Ok(bytes) => bytes,
@@ -112,7 +114,8 @@ fn find_in_tree(tree: &dyn FileTree, name: &str) -> Result<Option<ParsedContract
     found.transpose()
 }
 
-/// Looks for a contract in the file that is expected to contain it, and then in all others, because it may have moved.
+/// Looks for a contract in the file that is expected to contain it, and then in all others, because
+/// it may have moved.
 fn find(tree: &dyn FileTree, path: &str, name: &str) -> Result<ContractState, GitError> {
     match find_in_file(tree, path, name)? {
         ContractState::Absent => {
@@ -133,10 +136,11 @@ fn scope(tree: &dyn FileTree) -> Result<WorkspaceScope, GitError> {
     Ok(WorkspaceScope::of(&manifest))
 }
 
-/// All versions of a contract up to a commit, newest first. The contract may have been removed since.
+/// All versions of a contract up to a commit, newest first. The contract may have been removed
+/// since.
 ///
-/// A merge that took the contract unchanged from one parent does not count as a version. The contract is followed through moved files, and
-/// through removal and re-creation.
+/// A merge that took the contract unchanged from one parent does not count as a version. The
+/// contract is followed through moved files, and through removal and re-creation.
 ///
 /// # Errors
 /// If the repository cannot be read.
@@ -190,7 +194,8 @@ struct ContractHistory<'a> {
 }
 
 impl ContractHistory<'_> {
-    /// The version that a commit created, if any, and the position of earlier versions in another file. The commit changed the file `path`.
+    /// The version that a commit created, if any, and the position of earlier versions in another
+    /// file. The commit changed the file `path`.
     fn version(
         &self,
         commit: GitCommit,
@@ -360,8 +365,8 @@ impl ContractHistory<'_> {
     }
 }
 
-/// The version of a contract with this number as it was released: as it is in the first version tag that contains it. `path` is the file that
-/// probably has it. `None` if it is in no such tag.
+/// The version of a contract with this number as it was released: as it is in the first version tag
+/// that contains it. `path` is the file that probably has it. `None` if it is in no such tag.
 ///
 /// # Errors
 /// If tags or their commits cannot be read.
@@ -388,9 +393,10 @@ pub fn released(
     Ok(None)
 }
 
-/// The tags that a contract's history includes, newest first: all version tags on the base or its ancestors, starting at the tag of
-/// `since:TAG`. Tags on other branches are ignored, because their versions were never published on this one. The tag of `since:` is
-/// included even if its name is not a version.
+/// The tags that a contract's history includes, newest first: all version tags on the base or its
+/// ancestors, starting at the tag of `since:TAG`. Tags on other branches are ignored, because their
+/// versions were never published on this one. The tag of `since:` is included even if its name is
+/// not a version.
 ///
 /// # Errors
 /// If the tag of `since:TAG` does not exist, or tags cannot be read.
@@ -439,8 +445,9 @@ pub(super) struct TaggedContract {
     pub(super) parsed: ParsedContract,
 }
 
-/// The distinct versions of a contract in tagged commits. Equal ones are listed once, with the newest tag. If the contract's file has
-/// errors in a version, that version is skipped with a problem.
+/// The distinct versions of a contract in tagged commits. Equal ones are listed once, with the
+/// newest tag. If the contract's file has errors in a version, that version is skipped with a
+/// problem.
 ///
 /// # Errors
 /// If a tagged commit cannot be read.

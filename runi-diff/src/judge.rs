@@ -1,9 +1,11 @@
-//! From changes to decisions: `@compatibility`, levels, `@accept`, expired deprecations and versions.
+//! From changes to decisions: `@compatibility`, levels, `@accept`, expired deprecations and
+//! versions.
 //!
-//! A change is denied when its rule has the level `deny` and it breaks a side (consumers or producers) that the *old* contract protects.
-//! Loosening `@compatibility` or the levels in `Runi.toml` therefore has no effect on the change that does it. An `@accept` in the new
-//! contract allows a breaking change until its date, if an owner of the file signed it. The caller passes today's date; this module never
-//! reads the clock.
+//! A change is denied when its rule has the level `deny` and it breaks a side (consumers or
+//! producers) that the *old* contract protects. Loosening `@compatibility` or the levels in
+//! `Runi.toml` therefore has no effect on the change that does it. An `@accept` in the new contract
+//! allows a breaking change until its date, if an owner of the file signed it. The caller passes
+//! today's date; this module never reads the clock.
 
 mod accept;
 mod expiry;
@@ -22,7 +24,8 @@ use runi_model::scalar::{Date, SemanticVersion};
 use std::collections::BTreeSet;
 
 pub struct CompatibilityJudge<'a> {
-    /// From the old version's `Runi.toml`, so that a change cannot loosen the rules that apply to it.
+    /// From the old version's `Runi.toml`, so that a change cannot loosen the rules that apply to
+    /// it.
     pub settings: &'a CompatibilitySettings,
     pub today: Date,
     /// Used to compare SQL rules with those of earlier versions.
@@ -56,7 +59,8 @@ pub struct ItemChanges<'a> {
 }
 
 impl ItemChanges<'_> {
-    /// The compatibility that the old contract guarantees, or the new one if there is no old one. `None` for other items.
+    /// The compatibility that the old contract guarantees, or the new one if there is no old one.
+    /// `None` for other items.
     pub(super) fn compatibility(&self, settings: &CompatibilitySettings) -> Option<Compatibility> {
         let mut contracts = self.contracts.into_iter().zip(self.has_compatibility);
         contracts.find_map(|(contract, has_compatibility)| {
@@ -94,10 +98,12 @@ struct ItemContext<'a> {
 }
 
 impl CompatibilityJudge<'_> {
-    /// Judges the changes of one item, and also compares a contract with earlier versions than the base.
+    /// Judges the changes of one item, and also compares a contract with earlier versions than the
+    /// base.
     ///
-    /// The caller selects `earlier` according to `@compatibility(…, history=…)`: all tagged versions, or those since a tag. A finding
-    /// that exists only against an earlier version has [`DiffFinding::against`] set to it.
+    /// The caller selects `earlier` according to `@compatibility(…, history=…)`: all tagged
+    /// versions, or those since a tag. A finding that exists only against an earlier version has
+    /// [`DiffFinding::against`] set to it.
     #[must_use]
     pub fn judge(
         &self,
@@ -191,7 +197,8 @@ impl CompatibilityJudge<'_> {
             self.make_engine,
         );
 
-        // Only changes to the data itself are checked against older versions, not version, ownership or policy tags.
+        // Only changes to the data itself are checked against older versions, not version,
+        // ownership or policy tags.
         let is_about_data = |change: &ItemChange| !change.rule.id.starts_with(['X', 'O']);
         let findings = changes
             .into_iter()
@@ -226,11 +233,13 @@ impl CompatibilityJudge<'_> {
             (RuleScope::Compatibility, CompatibilityMode::None) => CompatibilityVerdict::Compatible,
         };
 
-        // An explicit level also applies to compatible changes, but never to a side that is not protected.
+        // An explicit level also applies to compatible changes, but never to a side that is not
+        // protected.
         let is_compatible = change.consumer.max(change.producer)
             == CompatibilityVerdict::Compatible
             && context.mode != CompatibilityMode::None;
-        // Rules about the privacy of outputs do not wait for a review: the values would already have left.
+        // Rules about the privacy of outputs do not wait for a review: the values would already
+        // have left.
         let is_leak = rule.id.starts_with('M')
             && level == RuleLevel::Deny
             && worst == CompatibilityVerdict::Review;
@@ -280,7 +289,8 @@ impl CompatibilityJudge<'_> {
     }
 }
 
-/// The version bump that a change requires. Smaller than the rule's bump if this change breaks nothing.
+/// The version bump that a change requires. Smaller than the rule's bump if this change breaks
+/// nothing.
 #[must_use]
 pub fn required_bump(change: &ItemChange) -> VersionBump {
     // Other keys or another policy change nothing for the users of a workspace.
@@ -299,7 +309,8 @@ pub fn required_bump(change: &ItemChange) -> VersionBump {
     }
 }
 
-/// The change for an `@version` that is too low for the other changes. The comparison of contracts reports a decreased version.
+/// The change for an `@version` that is too low for the other changes. The comparison of contracts
+/// reports a decreased version.
 fn too_low_version(
     item: &ChangedItem,
     before: Option<&Contract>,
@@ -315,7 +326,8 @@ fn too_low_version(
     (old <= new && new < required).then(|| ItemChange::new(&X006, item, "", message))
 }
 
-/// The next version after a bump. Below 1.0.0 a breaking change raises only the minor version, as in semantic versioning.
+/// The next version after a bump. Below 1.0.0 a breaking change raises only the minor version, as
+/// in semantic versioning.
 #[must_use]
 pub fn next_version(version: SemanticVersion, bump: VersionBump) -> SemanticVersion {
     let SemanticVersion {

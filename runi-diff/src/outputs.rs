@@ -1,8 +1,10 @@
-//! Finds outputs whose columns no longer suit their consumers: a column is missing, has another type, is not expected, or moved.
+//! Finds outputs whose columns no longer suit their consumers: a column is missing, has another
+//! type, is not expected, or moved.
 //!
-//! The compiler checks each sink and each source only against its own contract. So both scenarios compile, and the consumer fails at run
-//! time. This module compares the plans of both versions instead. Consumers are taken from the new version, because one that no longer
-//! needs the column is not affected.
+//! The compiler checks each sink and each source only against its own contract. So both scenarios
+//! compile, and the consumer fails at run time. This module compares the plans of both versions
+//! instead. Consumers are taken from the new version, because one that no longer needs the column
+//! is not affected.
 
 use super::change::{ChangedItem, ItemChange};
 use super::impact::WorkspacePlans;
@@ -166,7 +168,8 @@ fn consumers<'p>(
     consumers
 }
 
-/// Finds other positions of the columns in a file whose readers know only positions. A contract sets the order by itself.
+/// Finds other positions of the columns in a file whose readers know only positions. A contract
+/// sets the order by itself.
 fn moved_columns(OutputPair { plan, old, new }: &OutputPair<'_>) -> Option<ItemChange> {
     let is_positional = |sink: &SinkNode| {
         matches!(
@@ -191,7 +194,8 @@ fn moved_columns(OutputPair { plan, old, new }: &OutputPair<'_>) -> Option<ItemC
         .position(|column| column.name == *after)
         .map_or(0, |at| at + 1);
     let message = format!(
-        "column {at} of the sink `{sink}` is now `{after}`, was `{before}`, and the file has no header"
+        "column {at} of the sink `{sink}` is now `{after}`, was `{before}`, and the file has no \
+         header"
     );
     Some(ItemChange::new(
         &P006,
@@ -327,7 +331,8 @@ fn lost_column(
             (
                 &P003,
                 format!(
-                    "the sink `{sink_name}` now writes `{column}` as {types}, but {source} expects `{}`",
+                    "the sink `{sink_name}` now writes `{column}` as {types}, but {source} \
+                     expects `{}`",
                     field.ty
                 ),
             )
@@ -345,7 +350,8 @@ fn lost_column(
     Some(change)
 }
 
-/// The consumer's field that a column fills, by name or by alias. `None` if another column fills it.
+/// The consumer's field that a column fills, by name or by alias. `None` if another column fills
+/// it.
 fn consumer_field<'r>(
     consumer: &'r OutputConsumer<'_>,
     column: &str,

@@ -33,7 +33,8 @@ pub(super) struct ComparedPlans {
     pub(super) after: Vec<Pipeline>,
     /// Features that could not be planned.
     pub(super) problems: Vec<Diagnostic>,
-    /// Sinks and steps of the new version that no longer match an unchanged contract, or the contracts of their consumers.
+    /// Sinks and steps of the new version that no longer match an unchanged contract, or the
+    /// contracts of their consumers.
     pub(super) changes: Vec<ScenarioChange>,
     /// Scenarios that run differently, including those whose text shows it.
     pub(super) context_changes: Vec<ScenarioChange>,
@@ -77,7 +78,8 @@ pub(super) fn plan_both(
         let mut problems = Vec::new();
         // Errors that are already reported as findings are not repeated as problems.
         plans.after = new.pipelines(&after.broken, &plans.changes, &mut problems);
-        // The impact is found in the old plans. So a feature with an old plan is followed, even if its new version has errors.
+        // The impact is found in the old plans. So a feature with an old plan is followed, even if
+        // its new version has errors.
         problems.retain(|problem| {
             !plans
                 .before
@@ -169,8 +171,8 @@ fn readers(
     search.run(plans).packages
 }
 
-/// Sinks that add their last rows again. A new name of the workspace is left to the comparison of environments, because it affects scenarios
-/// that did not change.
+/// Sinks that add their last rows again. A new name of the workspace is left to the comparison of
+/// environments, because it affects scenarios that did not change.
 fn forgotten_batches(
     pair: &SidePair,
     workspaces: [&Workspace; 2],
@@ -201,7 +203,8 @@ fn forgotten_batches(
     changes.map(located).collect()
 }
 
-/// The old plan of a scenario. Two files with a scenario of the same name are an error, so the one in the same file comes first.
+/// The old plan of a scenario. Two files with a scenario of the same name are an error, so the one
+/// in the same file comes first.
 pub(super) fn earlier_plan<'p>(old_plans: &'p [Pipeline], new: &Pipeline) -> Option<&'p Pipeline> {
     let with_name = || old_plans.iter().filter(|old| old.slug == new.slug);
     with_name()
@@ -217,8 +220,8 @@ pub(super) struct PlanOptions<'a> {
     pub(super) make_engine: MakeEngine<'a>,
 }
 
-/// Plans the features of a side that the seeds can affect. Adds a problem for each feature that could not be planned completely, except
-/// those in `broken`.
+/// Plans the features of a side that the seeds can affect. Adds a problem for each feature that
+/// could not be planned completely, except those in `broken`.
 ///
 /// # Errors
 /// If the side cannot be listed.
@@ -278,8 +281,9 @@ impl<'a> CompiledSide<'a> {
             .transpose()
     }
 
-    /// The errors that the old version does not have, at most one per file. Those in `reported` or in a file of `broken` are left out, and so
-    /// is missing data, which is a property of the machine.
+    /// The errors that the old version does not have, at most one per file. Those in `reported` or
+    /// in a file of `broken` are left out, and so is missing data, which is a property of the
+    /// machine.
     pub(super) fn new_errors(
         &self,
         old: Option<&Self>,
@@ -312,8 +316,8 @@ impl<'a> CompiledSide<'a> {
             .collect()
     }
 
-    /// The plans. Adds a problem for each feature that could not be planned completely, except those in `broken` and those whose errors are
-    /// in `reported`.
+    /// The plans. Adds a problem for each feature that could not be planned completely, except
+    /// those in `broken` and those whose errors are in `reported`.
     fn pipelines(
         &self,
         broken: &BTreeSet<Arc<str>>,
@@ -350,7 +354,8 @@ impl<'a> CompiledSide<'a> {
         let mut seen: BTreeSet<&str> = BTreeSet::new();
         for problem in errors.filter(|problem| !is_reported(problem, reported)) {
             let path = problem.span.path.as_str();
-            // Errors that matter only at run time, such as missing data, do not affect the plan. Syntax errors (E00xx) do.
+            // Errors that matter only at run time, such as missing data, do not affect the plan.
+            // Syntax errors (E00xx) do.
             let is_complete = !problem.code.starts_with("E00") && is_planned(path);
             // One problem per file is enough.
             if !is_complete && !broken.contains(path) && seen.insert(path) {

@@ -1,5 +1,5 @@
-//! Which `[compatibility]` settings judge a comparison, and how the new version of `Runi.toml` changes them. Also finds environments that
-//! it removes.
+//! Which `[compatibility]` settings judge a comparison, and how the new version of `Runi.toml`
+//! changes them. Also finds environments that it removes.
 
 use super::change::{ChangedItem, FileSpan, ItemChange, ItemKind};
 use super::contract::compare_modes;
@@ -19,8 +19,9 @@ use std::collections::BTreeSet;
 const SETTINGS: &str = "[compatibility";
 
 impl SidePair {
-    /// The settings that judge this comparison. They come from the old version, so that a change cannot loosen the rules that apply to
-    /// it. If the old version has no `Runi.toml`, they come from the new one.
+    /// The settings that judge this comparison. They come from the old version, so that a change
+    /// cannot loosen the rules that apply to it. If the old version has no `Runi.toml`, they come
+    /// from the new one.
     #[must_use]
     pub fn settings(&self) -> &CompatibilitySettings {
         let side = if self.base.has_manifest() {
@@ -39,7 +40,8 @@ impl SidePair {
     }
 }
 
-/// Compares the `[compatibility]` settings, which judge later changes, and finds removed environments.
+/// Compares the `[compatibility]` settings, which judge later changes, and finds removed
+/// environments.
 pub(super) fn compare(pair: &SidePair) -> Vec<ItemChange> {
     if !(pair.base.has_manifest() && pair.head.has_manifest()) {
         return Vec::new();
@@ -117,7 +119,8 @@ fn levels(
     for rule in ids.into_iter().filter_map(|id| rules::find(id)) {
         let explicit = [old, new].map(|settings| settings.levels.get(rule.id).copied());
         let [before, after] = explicit.map(|level| level.unwrap_or(rule.level));
-        // An explicit level also applies to compatible changes, so setting it to the default value is a change.
+        // An explicit level also applies to compatible changes, so setting it to the default value
+        // is a change.
         let is_strict = explicit.map(|level| level.is_some_and(|level| level > RuleLevel::Allow));
 
         let message = if before == after {

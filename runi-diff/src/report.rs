@@ -72,7 +72,8 @@ pub struct LiveDrift {
 impl LiveDrift {
     pub const RULE: &'static CompatibilityRule = &P001;
 
-    /// Allowed if the contract's `@drift` policy allows it, otherwise according to the rule's level.
+    /// Allowed if the contract's `@drift` policy allows it, otherwise according to the rule's
+    /// level.
     #[must_use]
     pub fn decision(&self) -> FindingDecision {
         match self.level {
@@ -103,9 +104,11 @@ pub struct WorkspaceDiff {
     pub items: Vec<ItemDiff>,
     /// Filled by [`add_live_drift`](crate::add_live_drift).
     pub drift: Vec<LiveDrift>,
-    /// Data that could not be checked, one sentence each: a source without data, an unreadable file.
+    /// Data that could not be checked, one sentence each: a source without data, an unreadable
+    /// file.
     pub unchecked: Vec<String>,
-    /// Files that could not be compared because they do not compile, and warnings about the comparison itself.
+    /// Files that could not be compared because they do not compile, and warnings about the
+    /// comparison itself.
     pub problems: Vec<Diagnostic>,
     /// Errors that only the new version has, in files that were compared. At most one per file.
     pub errors: Vec<Diagnostic>,
@@ -126,7 +129,8 @@ impl WorkspaceDiff {
             .chain(self.drift.iter().map(LiveDrift::decision))
     }
 
-    /// Whether the command fails: a change or source drift is denied, or the new side does not compile.
+    /// Whether the command fails: a change or source drift is denied, or the new side does not
+    /// compile.
     #[must_use]
     pub fn is_denied(&self) -> bool {
         let has_errors = !self.errors.is_empty() || self.problems.iter().any(Diagnostic::is_error);

@@ -58,8 +58,9 @@ impl From<OpenError> for RequestError {
 pub struct SidePair {
     pub base: DiffSide,
     pub head: DiffSide,
-    /// For the old and the new side, the sorted paths of its files that the other one lacks, or has with other bytes. A side can also have a
-    /// file that does not belong to its workspace, for example an ignored one.
+    /// For the old and the new side, the sorted paths of its files that the other one lacks, or has
+    /// with other bytes. A side can also have a file that does not belong to its workspace, for
+    /// example an ignored one.
     pub(super) changed: [Vec<String>; 2],
     /// `CODEOWNERS`, for two sides without a repository.
     pub owners: CodeOwners,
@@ -361,8 +362,9 @@ fn open_side(
     ))
 }
 
-/// The old side of a workspace that moved to another directory: a workspace whose old directory no longer has a `Runi.toml`. If there are
-/// several, the one with the same name. `None` if the workspace did not move.
+/// The old side of a workspace that moved to another directory: a workspace whose old directory no
+/// longer has a `Runi.toml`. If there are several, the one with the same name. `None` if the
+/// workspace did not move.
 fn moved_base(
     repository: &GitRepository,
     (base, base_files): (&DiffSide, &RepositoryFiles),

@@ -1,4 +1,5 @@
-//! Changes of scenarios that their own files may not show: a contract, a reusable step or `Runi.toml` caused them.
+//! Changes of scenarios that their own files may not show: a contract, a reusable step or
+//! `Runi.toml` caused them.
 
 use super::change::{FileSpan, ItemChange};
 use super::text::is_part_of;
@@ -16,12 +17,14 @@ pub(super) struct ScenarioChange {
     pub(super) files: [Option<(Arc<str>, Arc<str>)>; 2],
     /// The scenario's `@accept` tags in the new version.
     pub(super) accepted: Vec<(AcceptedChange, DiagnosticSpan)>,
-    /// The reusable step that the changed part uses, if the change may follow from a change of that step.
+    /// The reusable step that the changed part uses, if the change may follow from a change of that
+    /// step.
     pub(super) uses: Option<String>,
 }
 
 impl ScenarioChange {
-    /// Finds the files and the `@accept` tags of the scenario with this slug in the old and in the new version.
+    /// Finds the files and the `@accept` tags of the scenario with this slug in the old and in the
+    /// new version.
     pub(super) fn new(change: ItemChange, slug: &str, workspaces: [Option<&Workspace>; 2]) -> Self {
         let file = |workspace: &Workspace| {
             let (path, _) = workspace
@@ -85,8 +88,8 @@ pub(super) fn find_sink(workspace: &Workspace, scenario: &str, name: &str) -> Op
     })
 }
 
-/// The location of the source, step or sink that the part of a change names, such as `trades` or `trades.price`. The name of the scenario
-/// if there is none.
+/// The location of the source, step or sink that the part of a change names, such as `trades` or
+/// `trades.price`. The name of the scenario if there is none.
 pub(super) fn find_part(workspace: &Workspace, slug: &str, part: &str) -> Option<FileSpan> {
     let is_part = |name: &str| is_part_of(part, name);
     find_span(workspace, slug, |scenario| {

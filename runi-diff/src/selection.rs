@@ -1,8 +1,9 @@
 //! Selects the files that must be compiled to find out what a change affects.
 //!
-//! A workspace may have thousands of files, of which a change touches one. So the text of every feature is searched for the changed names
-//! first. Only features that contain one are parsed, then features that read their outputs, and so on. The selection includes all contracts
-//! and steps that its features use. It may contain too many files, but never too few.
+//! A workspace may have thousands of files, of which a change touches one. So the text of every
+//! feature is searched for the changed names first. Only features that contain one are parsed, then
+//! features that read their outputs, and so on. The selection includes all contracts and steps that
+//! its features use. It may contain too many files, but never too few.
 
 use super::side::DiffSide;
 use crate::git::GitError;
@@ -70,7 +71,8 @@ pub(super) struct SelectionSeeds {
     pub(super) names: BTreeSet<String>,
     /// Changed contracts, whose files are compiled even if no feature uses them.
     pub(super) contracts: BTreeSet<String>,
-    /// Those with changed labels or new fields. Features that write or read the same data under another contract matter, too.
+    /// Those with changed labels or new fields. Features that write or read the same data under
+    /// another contract matter, too.
     pub(super) with_writers: BTreeSet<String>,
     /// Changed feature files.
     pub(super) paths: BTreeSet<String>,
@@ -95,7 +97,8 @@ struct FeatureLinks {
     contracts: BTreeSet<String>,
     /// The reusable steps that it uses.
     steps: BTreeSet<String>,
-    /// The names by which other files refer to it: contracts, paths and tables of its sinks, and steps that it defines.
+    /// The names by which other files refer to it: contracts, paths and tables of its sinks, and
+    /// steps that it defines.
     provides: BTreeSet<String>,
     /// The paths and tables of its sources.
     reads: BTreeSet<String>,
@@ -127,7 +130,8 @@ impl<'a> CandidateFeatures<'a> {
             .par_iter_mut()
             .filter(|(_, text)| needs_paths(text))
             .for_each(|(path, text)| {
-                // The environment can replace a path, and the same path can be written in several ways. So the real paths are added as comments.
+                // The environment can replace a path, and the same path can be written in several
+                // ways. So the real paths are added as comments.
                 let FeatureLinks {
                     reads, provides, ..
                 } = FeatureLinks::read(path, text, &environment);
@@ -147,7 +151,8 @@ impl<'a> CandidateFeatures<'a> {
         })
     }
 
-    /// Selects the features that match. Returns their paths, and the names by which other files refer to them.
+    /// Selects the features that match. Returns their paths, and the names by which other files
+    /// refer to them.
     fn select(
         &mut self,
         is_affected: impl Fn(&str, &str) -> bool + Sync,
@@ -172,7 +177,8 @@ impl<'a> CandidateFeatures<'a> {
         (paths, names)
     }
 
-    /// The selected files, with the contracts, herds and steps that they use. Includes the files of these contracts.
+    /// The selected files, with the contracts, herds and steps that they use. Includes the files of
+    /// these contracts.
     fn into_files(self, changed_contracts: &BTreeSet<String>) -> io::Result<SelectedFiles> {
         let Self {
             side,
@@ -236,7 +242,8 @@ pub(super) fn with_variables(text: &str, environment: &Environment) -> String {
     out
 }
 
-/// Selects the files that the seeds can affect, on each side. A feature that is affected on one side is selected on all of them.
+/// Selects the files that the seeds can affect, on each side. A feature that is affected on one
+/// side is selected on all of them.
 ///
 /// # Errors
 /// If the files of a side cannot be listed.
@@ -287,8 +294,8 @@ pub(super) fn select_files(
         .collect()
 }
 
-/// Selects the features that may conflict with a changed one: those that read or write what it reads, and those with a scenario of the same
-/// name. What they affect themselves is not followed.
+/// Selects the features that may conflict with a changed one: those that read or write what it
+/// reads, and those with a scenario of the same name. What they affect themselves is not followed.
 fn add_neighbours(candidates: &mut [CandidateFeatures<'_>], seeds: &SelectionSeeds) {
     let is_changed = |(path, links): &(&Arc<str>, &FeatureLinks)| {
         seeds.paths.contains(path.as_ref())
@@ -336,7 +343,8 @@ fn declared_scenario(line: &str) -> Option<&str> {
     Some(line.trim_start().strip_prefix("Scenario:")?.trim())
 }
 
-/// Adds the files that define the reusable steps of the selected features, including steps that those steps use.
+/// Adds the files that define the reusable steps of the selected features, including steps that
+/// those steps use.
 fn add_step_files(
     features: &[FileText],
     environment: &Environment,
@@ -457,7 +465,8 @@ fn declared_contract(line: &str) -> Option<&str> {
     )
 }
 
-/// The file's name without directory, extension, case and separators, so that `trade_raw` equals `TradeRaw`.
+/// The file's name without directory, extension, case and separators, so that `trade_raw` equals
+/// `TradeRaw`.
 fn normalized_file_name(path: &str) -> String {
     let name = path.rsplit('/').next().unwrap_or(path);
     normalized(name.rsplit_once('.').map_or(name, |(stem, _)| stem))

@@ -1,4 +1,5 @@
-//! Compares the settings that no plan contains. They decide where runs connect, who may do what, and which artifacts are trusted.
+//! Compares the settings that no plan contains. They decide where runs connect, who may do what,
+//! and which artifacts are trusted.
 
 use super::change::{FileSpan, ItemChange};
 use super::policy::settings_span;
@@ -69,7 +70,8 @@ pub(super) fn compare(pair: &SidePair) -> Vec<ItemChange> {
                 &new.plugin,
             ))
         }) {
-            // With less of these, its calls can fail. New hosts are reported for the scenarios that use the plugin.
+            // With less of these, its calls can fail. New hosts are reported for the scenarios that
+            // use the plugin.
             let keys = named([
                 (
                     "hosts",
@@ -139,7 +141,8 @@ fn of_trust(old: &WorkspaceManifest, new: &WorkspaceManifest) -> Vec<String> {
     keys.into_iter().chain(others).collect()
 }
 
-/// A new connection or secret changes nothing until a scenario uses it. The key of masks has a rule of its own.
+/// A new connection or secret changes nothing until a scenario uses it. The key of masks has a rule
+/// of its own.
 fn of_environment(old: &Environment, new: &Environment) -> Vec<String> {
     let stores = old
         .stores

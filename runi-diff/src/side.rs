@@ -38,7 +38,8 @@ pub struct DiffSide {
 }
 
 impl DiffSide {
-    /// Reads `Runi.toml` from the tree. A tree without one counts as a workspace that does not exist yet.
+    /// Reads `Runi.toml` from the tree. A tree without one counts as a workspace that does not
+    /// exist yet.
     ///
     /// # Errors
     /// If `Runi.toml` exists but cannot be read.
@@ -80,7 +81,8 @@ impl DiffSide {
         }
     }
 
-    /// All files of the workspace, sorted by path. They are listed once, because the metadata of thousands of files takes time.
+    /// All files of the workspace, sorted by path. They are listed once, because the metadata of
+    /// thousands of files takes time.
     ///
     /// # Errors
     /// If the tree cannot be listed.
@@ -195,7 +197,8 @@ impl ParsedFiles {
     /// Reads and parses files of a side. Files that the side does not have are skipped.
     ///
     /// # Errors
-    /// If a file is missing from the git repository, because the comparison would be incomplete without it.
+    /// If a file is missing from the git repository, because the comparison would be incomplete
+    /// without it.
     pub(super) fn read(side: &DiffSide, paths: &[String]) -> Result<Self, GitError> {
         let scope = WorkspaceScope::of(&side.manifest);
         let wanted: Vec<(&String, FileRole)> = paths
@@ -213,7 +216,8 @@ impl ParsedFiles {
         Ok(parsed)
     }
 
-    /// Whether this side may have the item in a file with errors, although it is not among the parsed items.
+    /// Whether this side may have the item in a file with errors, although it is not among the
+    /// parsed items.
     pub(super) fn may_contain(&self, item: &ChangedItem, path: &Arc<str>) -> bool {
         self.excluded.contains(item) || self.broken.contains(path)
     }
@@ -285,7 +289,8 @@ impl ParsedFiles {
     }
 }
 
-/// The contracts that an error is in or refers to. A contract extends from its first line to the next contract.
+/// The contracts that an error is in or refers to. A contract extends from its first line to the
+/// next contract.
 fn contracts_with_errors(
     file: &ContractFile,
     text: &str,

@@ -38,7 +38,8 @@ pub(crate) fn listed<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> Strin
     }
 }
 
-/// The key of a tag in the compiler's `Spans`, which numbers repeated tags: `@accept`, `@accept#2`. `index` starts at 0.
+/// The key of a tag in the compiler's `Spans`, which numbers repeated tags: `@accept`, `@accept#2`.
+/// `index` starts at 0.
 pub(crate) fn tag_key(tag: &str, index: usize) -> String {
     if index == 0 {
         tag.to_owned()
@@ -47,7 +48,8 @@ pub(crate) fn tag_key(tag: &str, index: usize) -> String {
     }
 }
 
-/// The name of a sink or step without the suffix that the compiler adds to duplicate names, such as `#2`.
+/// The name of a sink or step without the suffix that the compiler adds to duplicate names, such as
+/// `#2`.
 pub(crate) fn base_name(name: &str) -> &str {
     name.split_once('#').map_or(name, |(name, _)| name)
 }

@@ -2,8 +2,8 @@
 //!
 //! [`sql()`] writes one transactional script for DuckDB or PostgreSQL, and [`rust()`] writes a
 //! crate. A construct that the target cannot express exactly is never approximated: it is reported
-//! as a [`EmitGap`], and its scenario is left out, along with those downstream of it. `docs/emit.md`
-//! lists what is supported.
+//! as a [`EmitGap`], and its scenario is left out, along with those downstream of it.
+//! `docs/emit.md` lists what is supported.
 //!
 //! # Example
 //!
@@ -108,7 +108,8 @@ fn range_limit(
         .ok_or_else(|| Unsupported::new(format!("the limit `{limit}`")))
 }
 
-/// Something that the script lacks. If the code is that of an error, the script lacks the whole scenario.
+/// Something that the script lacks. If the code is that of an error, the script lacks the whole
+/// scenario.
 #[derive(Debug, Clone)]
 pub struct EmitGap {
     pub code: &'static DiagnosticCode,
@@ -148,7 +149,8 @@ pub struct SqlScript {
     pub gaps: Vec<EmitGap>,
 }
 
-/// The script for pipelines in any order. Those with an interval must be the result of [`Pipeline::during`].
+/// The script for pipelines in any order. Those with an interval must be the result of
+/// [`Pipeline::during`].
 #[must_use]
 pub fn sql(pipelines: &[Pipeline], dialect: &dyn ScriptDialect) -> SqlScript {
     let (scenarios, gaps) = in_order(pipelines, |pipeline| {

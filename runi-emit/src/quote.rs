@@ -1,6 +1,8 @@
-//! Quotes names, texts and comments. They come from a workspace, whose author may try to inject SQL or commands of the client.
+//! Quotes names, texts and comments. They come from a workspace, whose author may try to inject SQL
+//! or commands of the client.
 //!
-//! No result contains a line break, so none can begin a line with a command such as `\!` or `.shell`.
+//! No result contains a line break, so none can begin a line with a command such as `\!` or
+//! `.shell`.
 
 /// PostgreSQL cuts longer names without an error.
 const NAME_BYTES: usize = 63;
@@ -14,7 +16,8 @@ pub(crate) fn one_line(text: &str) -> String {
     text.replace(is_unprintable, " ")
 }
 
-/// A name that is too long or has control characters ends with a hash, so that different names stay different.
+/// A name that is too long or has control characters ends with a hash, so that different names stay
+/// different.
 pub(crate) fn name(name: &str) -> String {
     let mut shown = one_line(name);
     if shown != name || shown.len() > NAME_BYTES || shown.is_empty() {

@@ -20,7 +20,10 @@ pub(crate) fn write(
         "-- Run it in the directory of the workspace: {}",
         dialect.command()
     ));
-    head.push(format!("-- The outputs are tables in the schema {TABLES}. If a statement fails, none of them changes."));
+    head.push(format!(
+        "-- The outputs are tables in the schema {TABLES}. If a statement fails, \
+         none of them changes."
+    ));
 
     let keys: BTreeSet<&String> = scenarios
         .iter()
@@ -170,7 +173,8 @@ fn publish(output: &OutputTable) -> String {
     }
 }
 
-/// Sorts the old versions, their ends and the new rows of each key by time, and derives all versions again.
+/// Sorts the old versions, their ends and the new rows of each key by time, and derives all
+/// versions again.
 fn history(output: &OutputTable, by: &[String]) -> String {
     let OutputTable { table, rows, .. } = output;
     let values = || {

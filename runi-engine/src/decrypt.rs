@@ -58,8 +58,8 @@ impl<'a> Decryption<'a> {
     /// The next rows as JSON lines. `None` at the end.
     ///
     /// # Errors
-    /// [`EngineError::Unreadable`] for a value that cannot be decrypted, and [`StorageError::BadInput`] for a record that no sink with this
-    /// contract writes.
+    /// [`EngineError::Unreadable`] for a value that cannot be decrypted, and
+    /// [`StorageError::BadInput`] for a record that no sink with this contract writes.
     pub fn next_lines(&mut self) -> Result<Option<String>, EngineError> {
         loop {
             let Some(piece) = &mut self.piece else {

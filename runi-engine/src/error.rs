@@ -26,7 +26,8 @@ pub enum EngineError {
     RuleFailed { stage: String, message: String },
 
     #[error(
-        "the slice of step `{stage}` has ended before the run, so nothing was published; `runi runs why` names the cause"
+        "the slice of step `{stage}` has ended before the run, so nothing was published; \
+         `runi runs why` names the cause"
     )]
     SliceLost {
         stage: String,
@@ -35,7 +36,8 @@ pub enum EngineError {
 
     /// A bug in the engine, never a problem of the data.
     #[error(
-        "stage `{stage}`: the row counts do not add up: {message}; nothing was published; this is a bug in Runi, please report it"
+        "stage `{stage}`: the row counts do not add up: {message}; nothing was published; this \
+         is a bug in Runi, please report it"
     )]
     RowsLost { stage: String, message: String },
 
@@ -50,13 +52,15 @@ pub enum EngineError {
     },
 
     #[error(
-        "the scenarios {} read each other's output in a cycle; change one of them to read other data",
+        "the scenarios {} read each other's output in a cycle; change one of them to read other \
+         data",
         quoted(.0)
     )]
     Cycle(Vec<String>),
 
     #[error(
-        "source `{source_name}`: {what}; restore the records, or continue without them: `runi run {slug} --accept-gaps`"
+        "source `{source_name}`: {what}; restore the records, or continue without them: \
+         `runi run {slug} --accept-gaps`"
     )]
     RecordsGone {
         slug: String,
@@ -66,20 +70,21 @@ pub enum EngineError {
     },
 
     #[error(
-        "the state of the stream cannot be kept, because {why}; delete its outputs for a full refresh, or continue even though rows may be missing or \
-         repeated: `runi run {slug} --accept-gaps`"
+        "the state of the stream cannot be kept, because {why}; delete its outputs for a full \
+         refresh, or continue even though rows may be missing or repeated: \
+         `runi run {slug} --accept-gaps`"
     )]
     StateNotKept { slug: String, why: String },
 
     #[error(
-        "source `{source_name}` holds more than {limit} rows for open windows; increase `--memory`, or use a shorter window, watermark \
-         or lateness"
+        "source `{source_name}` holds more than {limit} rows for open windows; increase \
+         `--memory`, or use a shorter window, watermark or lateness"
     )]
     TooManyHeld { source_name: String, limit: usize },
 
     #[error(
-        "source `{source_name}` needs more than {} MiB of temporary files for the rows of open windows; increase `--memory`, or use a \
-         shorter window, watermark or lateness",
+        "source `{source_name}` needs more than {} MiB of temporary files for the rows of open \
+         windows; increase `--memory`, or use a shorter window, watermark or lateness",
         .limit >> 20
     )]
     HeldFilesFull { source_name: String, limit: u64 },

@@ -1,7 +1,9 @@
 //! Which hours, days or months of a scenario are done.
 //!
-//! A run that has published an interval leaves a marker beside each of its outputs. So every machine finds the same intervals missing, and those of
-//! a deleted table are missing again. Before a done interval runs again, another marker takes the first one back. If a run is killed before its markers, the interval runs again, which adds no row twice.
+//! A run that has published an interval leaves a marker beside each of its outputs. So every
+//! machine finds the same intervals missing, and those of a deleted table are missing again. Before
+//! a done interval runs again, another marker takes the first one back. If a run is killed before
+//! its markers, the interval runs again, which adds no row twice.
 
 use crate::error::EngineError;
 use crate::run::{RunOptions, scenario_digest, writer_id};
@@ -105,7 +107,8 @@ impl<'a> IntervalMarkers<'a> {
         Ok(common.unwrap_or_default())
     }
 
-    /// Makes an interval count as missing until its next run has published it. Otherwise, nobody would notice if that run were killed halfway.
+    /// Makes an interval count as missing until its next run has published it. Otherwise, nobody
+    /// would notice if that run were killed halfway.
     ///
     /// # Errors
     /// When the location of an output cannot be written.

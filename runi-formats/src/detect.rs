@@ -7,12 +7,14 @@ use std::io::Read;
 /// The number of bytes that are compared. All of [`KNOWN`] are shorter.
 const START: u64 = 64;
 
-/// The first bytes of a format, what the file is, and the next step. Longer starts come before those that they contain.
+/// The first bytes of a format, what the file is, and the next step. Longer starts come before
+/// those that they contain.
 const KNOWN: [(&[u8], &str, &str); 16] = [
     (
         b"PARE",
         "is an encrypted Parquet file",
-        "read it with `type=parquet, encryption_key=\"secret://…\"`, or with `--file-key secret://…` in a command",
+        "read it with `type=parquet, encryption_key=\"secret://…\"`, or with \
+         `--file-key secret://…` in a command",
     ),
     (b"PAR1", "is a Parquet file", "read it with `type=parquet`"),
     (b"ARROW1", "is an Arrow file", "read it with `type=arrow`"),
@@ -61,14 +63,16 @@ const KNOWN: [(&[u8], &str, &str); 16] = [
 
 const UTF_16: &str = "is UTF-16";
 
-/// Compressions that text sources support: the first bytes, the name, the extension, and the program that unpacks them.
+/// Compressions that text sources support: the first bytes, the name, the extension, and the
+/// program that unpacks them.
 const COMPRESSIONS: [(&[u8], &str, &str, &str); 2] = [
     (b"\x1F\x8B", "gzip", "gz", "gunzip"),
     (b"\x28\xB5\x2F\xFD", "zstd", "zst", "unzstd"),
 ];
 
-/// Explains why a file with these first bytes is not of the format of its source, as a phrase that continues the sentence after the name of
-/// the file. `None` if the file may have this format. Bytes of compressed files must be decompressed.
+/// Explains why a file with these first bytes is not of the format of its source, as a phrase that
+/// continues the sentence after the name of the file. `None` if the file may have this format.
+/// Bytes of compressed files must be decompressed.
 pub(crate) fn explain(
     spec: &SourceSpec<'_>,
     compression: Compression,

@@ -103,7 +103,8 @@ struct FixedWidthColumns {
 }
 
 impl FixedWidthColumns {
-    /// Calls `each` with the cell of each column, without its padding. The line starts at `base` of its piece.
+    /// Calls `each` with the cell of each column, without its padding. The line starts at `base` of
+    /// its piece.
     fn cells(
         &self,
         line: &[u8],
@@ -134,7 +135,8 @@ impl FixedWidthColumns {
                 padded.trim_ascii(),
                 padded.len() - padded.trim_ascii_start().len(),
             );
-            // Editors remove the spaces at the end of a line. But a value that is aligned to the right has lost characters.
+            // Editors remove the spaces at the end of a line. But a value that is aligned to the
+            // right has lost characters.
             if length < column.end as usize && indent > 0 && !text.is_empty() {
                 return Err(RecordRejection::Malformed(format!(
                     "has {length} characters, and ends in the middle of a cell"

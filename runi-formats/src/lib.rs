@@ -4,7 +4,8 @@
 //! [`open_files`] decodes files into batches with the types of a contract, wherever a connector
 //! found them. [`FormatWriter`] encodes batches; the same rows give the same bytes however they are
 //! batched. Each format has one module with its reader and its writer. Readers share [`text`] for
-//! record framing, [`convert`] for cells and [`typed`] for columnar files; writers share [`encode`].
+//! record framing, [`convert`] for cells and [`typed`] for columnar files; writers share
+//! [`encode`].
 //!
 //! # Example
 //!

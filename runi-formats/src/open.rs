@@ -5,8 +5,8 @@ use runi_io::StorageError;
 use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec};
 use runi_model::ir::StorageFormat;
 
-/// Opens files in the format of the source: reads their start and compares their columns with the contract. With `since=last`, it leaves
-/// out the files that an earlier run has read.
+/// Opens files in the format of the source: reads their start and compares their columns with the
+/// contract. With `since=last`, it leaves out the files that an earlier run has read.
 ///
 /// # Errors
 /// When there are no files, a file has another format, or the contract does not allow its drift.

@@ -1,4 +1,5 @@
-//! Columns that are only in the path of a file, such as `day` in `sales/day=2026-01-05/part-0.parquet`.
+//! Columns that are only in the path of a file, such as `day` in
+//! `sales/day=2026-01-05/part-0.parquet`.
 
 use crate::convert::{ColumnCells, ParsedColumn};
 use arrow::array::{ArrayRef, UInt32Array};
@@ -13,8 +14,8 @@ use std::collections::HashMap;
 /// The value of each column, as text.
 pub(crate) type PathValues = HashMap<String, Option<String>>;
 
-/// The fields of the contract that are in the path of a file, or are its name or time. `has` tells which ones the file itself has,
-/// because these take precedence.
+/// The fields of the contract that are in the path of a file, or are its name or time. `has` tells
+/// which ones the file itself has, because these take precedence.
 pub(crate) fn values(
     spec: &SourceSpec<'_>,
     file: &DataFile,
@@ -35,7 +36,8 @@ pub(crate) fn remains(drift: &SchemaDrift, values: &PathValues) -> bool {
     !matches!(drift, SchemaDrift::Missing { field, .. } if values.contains_key(field))
 }
 
-/// The columns of the file and those of its path. These have their types and their places from `wanted`, so they cause no drift.
+/// The columns of the file and those of its path. These have their types and their places from
+/// `wanted`, so they cause no drift.
 pub(crate) fn with_values(file: &Schema, values: &PathValues, wanted: &Schema) -> Schema {
     let mut all: Vec<FieldRef> = file.fields().to_vec();
     for (place, field) in wanted

@@ -1,6 +1,7 @@
 //! Converts single texts to values and back, in the same way as a source does.
 //!
-//! Tests use this to compare the results of a run with expected values. The conversions never round or truncate.
+//! Tests use this to compare the results of a run with expected values. The conversions never round
+//! or truncate.
 
 use crate::convert::ColumnCells;
 use arrow::array::{Array, ArrayRef, AsArray};
@@ -45,8 +46,9 @@ fn engine_type(ty: &DataType) -> Option<DataType> {
         .filter(|ty| !matches!(ty, DataType::Interval(_)))
 }
 
-/// Converts texts to values of `ty`, like the cells of a CSV file. Also returns the rows that could not be converted. They are null in the
-/// array. The result is `None` if text cannot be converted to this type.
+/// Converts texts to values of `ty`, like the cells of a CSV file. Also returns the rows that could
+/// not be converted. They are null in the array. The result is `None` if text cannot be converted
+/// to this type.
 ///
 /// # Errors
 /// When the texts are larger than 256 MiB in total.
@@ -89,8 +91,9 @@ pub fn values<'a>(
     Ok(Some((built.array, built.failures)))
 }
 
-/// Converts values to texts that [`values`] converts back to the same values. Decimals have all digits of their scale, timestamps with a
-/// zone are in UTC, and bytes are hexadecimal. Lists, structs and maps are JSON.
+/// Converts values to texts that [`values`] converts back to the same values. Decimals have all
+/// digits of their scale, timestamps with a zone are in UTC, and bytes are hexadecimal. Lists,
+/// structs and maps are JSON.
 ///
 /// # Errors
 /// When values of the type cannot be written as text.
@@ -130,7 +133,8 @@ fn shorten_float(digits: String) -> String {
     }
 }
 
-/// The entries of a JSON object. Strings have no quotes. Other values are the original text, so numbers keep all digits. Null is `None`.
+/// The entries of a JSON object. Strings have no quotes. Other values are the original text, so
+/// numbers keep all digits. Null is `None`.
 pub type JsonRecord = Vec<(String, Option<String>)>;
 
 /// Reads an array of objects, or JSON lines.
@@ -141,7 +145,8 @@ pub fn json_records(text: &str) -> Result<Vec<JsonRecord>, JsonRecordError> {
     json_records_with(text, &[])
 }
 
-/// Like [`json_records`], but strings keep their quotes under the keys in `json`, whose values have the type `json`.
+/// Like [`json_records`], but strings keep their quotes under the keys in `json`, whose values have
+/// the type `json`.
 ///
 /// # Errors
 /// When the text or one of its objects is invalid.

@@ -19,7 +19,8 @@ use std::path::PathBuf;
 
 /// Encodes rows in the format of a sink and writes them to a local file.
 ///
-/// A connector for an object store can write a temporary file with it, and upload that file when the output is published.
+/// A connector for an object store can write a temporary file with it, and upload that file when
+/// the output is published.
 pub struct FormatWriter {
     sink: String,
     path: PathBuf,
@@ -29,10 +30,12 @@ pub struct FormatWriter {
 }
 
 impl FormatWriter {
-    /// `file` must be empty. `path` is where the output will be published, for messages and for the run log.
+    /// `file` must be empty. `path` is where the output will be published, for messages and for the
+    /// run log.
     ///
     /// # Errors
-    /// [`StorageError::Other`] when the format does not support the columns, and [`StorageError::Io`] when the file cannot be written.
+    /// [`StorageError::Other`] when the format does not support the columns, and
+    /// [`StorageError::Io`] when the file cannot be written.
     pub fn new(
         spec: &SinkSpec<'_>,
         path: impl Into<PathBuf>,

@@ -5,7 +5,8 @@ use runi_lang::lower;
 use runi_lang::syntax::{FileKind, fmt, parse};
 use runi_model::contract::Contract;
 
-/// Adds the notes of an import to the text of a contract: notes on the contract go above it, notes on a field at the end of its line.
+/// Adds the notes of an import to the text of a contract: notes on the contract go above it, notes
+/// on a field at the end of its line.
 ///
 /// Returns the text unchanged if the comments would change its meaning.
 #[must_use]

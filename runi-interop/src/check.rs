@@ -1,7 +1,8 @@
 //! Checks imported contracts with the compiler, without a workspace.
 //!
-//! Other formats allow what contracts do not: patterns with look-around, defaults of the wrong type, bounds in the wrong order. Importers
-//! convert everything that they know, and [`remove_invalid_parts`] removes the rest. So generated contracts always pass `runi check`.
+//! Other formats allow what contracts do not: patterns with look-around, defaults of the wrong
+//! type, bounds in the wrong order. Importers convert everything that they know, and
+//! [`remove_invalid_parts`] removes the rest. So generated contracts always pass `runi check`.
 
 use crate::import::ImportInput;
 use crate::{ConversionLoss, ImportError, ImportedContracts};
@@ -47,7 +48,8 @@ impl WorkspaceLookup for EmptyWorkspace {
     }
 }
 
-/// Checks a contract on its own, and returns only errors, each with the item of the contract that it belongs to: `Trade/field/price/@range`.
+/// Checks a contract on its own, and returns only errors, each with the item of the contract that
+/// it belongs to: `Trade/field/price/@range`.
 ///
 /// References to other contracts are not checked: the workspace does that.
 ///

@@ -76,8 +76,8 @@ fn lines(text: &str, item: &SyntaxNode) -> Option<Vec<CommentedLine>> {
     Some(lines)
 }
 
-/// Replaces a contract in `text` by `new`, and keeps the comments: each stays at its line, or at the same tag with other arguments. Only the
-/// comment behind a removed line is dropped.
+/// Replaces a contract in `text` by `new`, and keeps the comments: each stays at its line, or at
+/// the same tag with other arguments. Only the comment behind a removed line is dropped.
 pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String> {
     let mut old = lines(text, item)?;
     let word = |code: &str| code.split([' ', '(']).next().unwrap_or_default().to_owned();

@@ -1,5 +1,5 @@
-//! Compares a contract with its exported form, imported again. Each difference is a loss: this is for formats that cannot store extra
-//! attributes.
+//! Compares a contract with its exported form, imported again. Each difference is a loss: this is
+//! for formats that cannot store extra attributes.
 
 use crate::loss::ConversionLoss;
 use crate::parts::{self, ContractParts};
@@ -53,7 +53,8 @@ fn field(field: &Field) -> ContractParts {
     named(&field.name, parts::of_field(field))
 }
 
-/// The parts of a contract, including its name. Defaults are left out, since every contract has them.
+/// The parts of a contract, including its name. Defaults are left out, since every contract has
+/// them.
 fn contract(contract: &Contract) -> ContractParts {
     let defaults = parts::of_contract(&Contract::new(""));
     let mut parts = parts::of_contract(contract);

@@ -5,7 +5,8 @@ use runi_model::diagnostic::{Diagnostic, DiagnosticCode};
 use runi_model::diagnostics::interop;
 use runi_model::error::MissingFeature;
 
-/// An import that failed as a whole. Parts that a contract cannot express are a [`crate::ConversionLoss`] instead.
+/// An import that failed as a whole. Parts that a contract cannot express are a
+/// [`crate::ConversionLoss`] instead.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// The input is not valid in its format.
@@ -84,7 +85,8 @@ impl ImportError {
     }
 }
 
-/// An export that failed as a whole. Parts that the format cannot express are a [`crate::ConversionLoss`] instead.
+/// An export that failed as a whole. Parts that the format cannot express are a
+/// [`crate::ConversionLoss`] instead.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{format}: {message}")]
 pub struct ExportError {

@@ -1,8 +1,10 @@
 //! Writes imported contracts into new or existing contract files.
 //!
-//! A source defines columns, types, and whatever its tags contain. People add the rest to the contract, such as owners, purposes and
-//! retention. That is kept when the contract is generated again. If both define a part, the source takes precedence. A part that only the
-//! old contract has may also come from an earlier version of the source, which no longer has it. So earlier versions of both are compared.
+//! A source defines columns, types, and whatever its tags contain. People add the rest to the
+//! contract, such as owners, purposes and retention. That is kept when the contract is generated
+//! again. If both define a part, the source takes precedence. A part that only the old contract has
+//! may also come from an earlier version of the source, which no longer has it. So earlier versions
+//! of both are compared.
 
 use crate::{ConversionLoss, ImportedContracts, comments};
 use runi_lang::lower;
@@ -36,7 +38,8 @@ pub struct PreviousGeneration {
     pub source: Contract,
 }
 
-/// Whether a part came from the source: when the contract got it, the source had it too. `earlier` begins with the newest version.
+/// Whether a part came from the source: when the contract got it, the source had it too. `earlier`
+/// begins with the newest version.
 fn is_from_source(earlier: &[PreviousGeneration], has_part: impl Fn(&Contract) -> bool) -> bool {
     earlier
         .iter()
@@ -63,10 +66,11 @@ impl GenerateError {
     }
 }
 
-/// Generates the file of an imported contract. `old` is the current text of the file, if it exists. `earlier` has the known versions of the
-/// contract and its source, newest first.
+/// Generates the file of an imported contract. `old` is the current text of the file, if it exists.
+/// `earlier` has the known versions of the contract and its source, newest first.
 ///
-/// If `old` already defines the same contract, it is returned unchanged. Otherwise only the lines that differ are rewritten, if possible.
+/// If `old` already defines the same contract, it is returned unchanged. Otherwise only the lines
+/// that differ are rewritten, if possible.
 ///
 /// # Errors
 /// The contract cannot be written to a file, or `old` has errors.
@@ -159,8 +163,8 @@ pub fn generate(
     })
 }
 
-/// Drops references to contracts that are neither imported nor `known`, since the compiler would reject them. Each one is reported as a
-/// loss.
+/// Drops references to contracts that are neither imported nor `known`, since the compiler would
+/// reject them. Each one is reported as a loss.
 pub fn drop_unknown_references(sources: &mut [(String, ImportedContracts)], known: &[String]) {
     let made: Vec<String> = sources
         .iter()
@@ -185,7 +189,8 @@ pub fn drop_unknown_references(sources: &mut [(String, ImportedContracts)], know
             } in gone
             {
                 let message = format!(
-                    "`@references({column}, {to}.{target})` is dropped: the workspace has no contract `{to}`"
+                    "`@references({column}, {to}.{target})` is dropped: the workspace has no \
+                     contract `{to}`"
                 );
                 imported
                     .losses
@@ -294,8 +299,8 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
     Some(fmt::format(&text, FileKind::Contract))
 }
 
-/// Adds the parts to an imported contract that only the old one has, unless they came from an earlier version of the source. Also returns the
-/// names of these parts.
+/// Adds the parts to an imported contract that only the old one has, unless they came from an
+/// earlier version of the source. Also returns the names of these parts.
 #[must_use]
 pub fn merge(
     new: &Contract,
@@ -439,8 +444,8 @@ fn same_order<T: PartialEq>(list: &mut [T], old: &[T]) {
     });
 }
 
-/// Whether the types differ at most where the old one has `string` and the new one `json`. A `string` can read any JSON, and other scenarios
-/// rely on it.
+/// Whether the types differ at most where the old one has `string` and the new one `json`. A
+/// `string` can read any JSON, and other scenarios rely on it.
 fn reads_json_as_text(old: &DataType, new: &DataType) -> bool {
     match (old, new) {
         (DataType::String, DataType::Json) => true,
@@ -459,7 +464,8 @@ fn reads_json_as_text(old: &DataType, new: &DataType) -> bool {
     }
 }
 
-/// Adds the parts that only the old field has, unless they came from an earlier version of the source, and returns their names.
+/// Adds the parts that only the old field has, unless they came from an earlier version of the
+/// source, and returns their names.
 fn merge_field(
     field: &mut Field,
     old: &Field,
@@ -515,7 +521,8 @@ fn merge_field(
         words.push("the description");
     }
 
-    // The source decides which fields are required, but it has no policies for rows that break the rule.
+    // The source decides which fields are required, but it has no policies for rows that break the
+    // rule.
     if field.rules.required == Some(None) && matches!(old.rules.required, Some(Some(_))) {
         field.rules.required = old.rules.required;
         words.push("the policy of `@required`");

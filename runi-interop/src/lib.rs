@@ -1,8 +1,8 @@
 //! Imports contracts from other schema formats, and exports them.
 //!
 //! Nothing is lost silently: whatever a format or a contract cannot express is reported as a
-//! [`ConversionLoss`] with its location. [`import::ImportFormat`] and [`export::ExportFormat`] link to the
-//! specifications.
+//! [`ConversionLoss`] with its location. [`import::ImportFormat`] and [`export::ExportFormat`] link
+//! to the specifications.
 //!
 //! # Example
 //!

@@ -6,9 +6,11 @@ use serde::Serialize;
 /// Something that the target of an import or export cannot express.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct ConversionLoss {
-    /// The location, in terms of the source: a path such as `schema[0].name`, `Struct.Field` or `table.column`.
+    /// The location, in terms of the source: a path such as `schema[0].name`, `Struct.Field` or
+    /// `table.column`.
     pub at: String,
-    /// What is lost, why, and what replaces it: "a union of 3 types is read as `string`: contracts have no unions".
+    /// What is lost, why, and what replaces it: "a union of 3 types is read as `string`: contracts
+    /// have no unions".
     pub message: String,
     /// The line in the source, from 1, if it is known.
     pub line: Option<u32>,

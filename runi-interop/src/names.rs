@@ -3,8 +3,8 @@
 use runi_model::ir::TableName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Converts a foreign name to a contract name: `order_items`, `com.shop.Order` and `order items` become `OrderItems`, `Order`,
-/// `OrderItems`.
+/// Converts a foreign name to a contract name: `order_items`, `com.shop.Order` and `order items`
+/// become `OrderItems`, `Order`, `OrderItems`.
 #[must_use]
 pub fn contract_name(foreign: &str) -> String {
     let last = foreign.rsplit(['.', '/']).next().unwrap_or(foreign);
@@ -30,8 +30,9 @@ pub(crate) fn capitalized(word: &str) -> String {
         .collect()
 }
 
-/// The names of the contracts for all tables of a database. If tables of several schemas have the same name, their contracts begin with the
-/// schema: `SalesOrders`. The one in `public` does not, and neither does `sales.orders` because of a copy such as `dev_sales.orders`.
+/// The names of the contracts for all tables of a database. If tables of several schemas have the
+/// same name, their contracts begin with the schema: `SalesOrders`. The one in `public` does not,
+/// and neither does `sales.orders` because of a copy such as `dev_sales.orders`.
 #[must_use]
 pub fn table_contracts(tables: &[TableName]) -> BTreeMap<TableName, String> {
     let whole = |name: &str| contract_name(&name.replace(['.', '/'], "_"));
@@ -69,7 +70,8 @@ pub fn table_contracts(tables: &[TableName]) -> BTreeMap<TableName, String> {
         .collect()
 }
 
-/// Replaces characters that other systems do not accept in names. The result matches `[A-Za-z_][A-Za-z0-9_]*`.
+/// Replaces characters that other systems do not accept in names. The result matches
+/// `[A-Za-z_][A-Za-z0-9_]*`.
 pub(crate) fn ascii_name(name: &str) -> String {
     let mut out: String = name
         .chars()

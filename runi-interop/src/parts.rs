@@ -1,8 +1,11 @@
-//! Splits contracts and fields into named parts, so that a format can store the parts that it cannot express.
+//! Splits contracts and fields into named parts, so that a format can store the parts that it
+//! cannot express.
 //!
-//! The parts have the same names as in the JSON of the model: `required`, `range`, `pii`, `unit`, `keys`, `references` … An export first
-//! writes what the format can express, and reads that back. It then adds each part that did not come back as it was. So nothing is lost,
-//! and nothing is written twice. Formats without room for such parts report them as losses instead (see [`crate::compare`]).
+//! The parts have the same names as in the JSON of the model: `required`, `range`, `pii`, `unit`,
+//! `keys`, `references` … An export first writes what the format can express, and reads that back.
+//! It then adds each part that did not come back as it was. So nothing is lost, and nothing is
+//! written twice. Formats without room for such parts report them as losses instead (see
+//! [`crate::compare`]).
 
 use crate::text;
 use runi_model::contract::{Contract, Field};
@@ -62,7 +65,8 @@ pub(crate) fn of_field(field: &Field) -> ContractParts {
     parts
 }
 
-/// The parts that must be added to `back`, which was read back from a format, to get `field`. They can include its name.
+/// The parts that must be added to `back`, which was read back from a format, to get `field`. They
+/// can include its name.
 pub(crate) fn missing_field_parts(back: Option<&Field>, field: &Field) -> ContractParts {
     let native = back.map(of_field).unwrap_or_default();
     named(
@@ -72,7 +76,8 @@ pub(crate) fn missing_field_parts(back: Option<&Field>, field: &Field) -> Contra
     )
 }
 
-/// The parts that must be added to `back`, which was read back from a format, to get `contract`. They can include its name.
+/// The parts that must be added to `back`, which was read back from a format, to get `contract`.
+/// They can include its name.
 pub(crate) fn missing_contract_parts(back: &Contract, contract: &Contract) -> ContractParts {
     named(
         Some(&back.name),

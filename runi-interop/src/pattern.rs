@@ -1,7 +1,8 @@
-//! Converts regular expressions between ECMA-262 (JSON Schema, ODCS), where a pattern can match anywhere, and Runi, where it must match the
-//! whole value.
+//! Converts regular expressions between ECMA-262 (JSON Schema, ODCS), where a pattern can match
+//! anywhere, and Runi, where it must match the whole value.
 
-/// Converts a pattern from ECMA-262. Returns `None` if it is invalid or not supported, like look-around and backreferences.
+/// Converts a pattern from ECMA-262. Returns `None` if it is invalid or not supported, like
+/// look-around and backreferences.
 pub(crate) fn from_ecma(pattern: &str) -> Option<String> {
     let body =
         whole(pattern).map_or_else(|| format!(r"[\s\S]*?(?:{pattern})[\s\S]*"), str::to_owned);
@@ -10,7 +11,8 @@ pub(crate) fn from_ecma(pattern: &str) -> Option<String> {
     runi_model::pattern::compile(&ours).is_ok().then_some(ours)
 }
 
-/// Converts a pattern to ECMA-262. Returns `None` if ECMA-262 does not support it or interprets it differently.
+/// Converts a pattern to ECMA-262. Returns `None` if ECMA-262 does not support it or interprets it
+/// differently.
 pub(crate) fn to_ecma(pattern: &str) -> Option<String> {
     let foreign = [
         "(?", r"\A", r"\z", r"\p", r"\P", r"\d", r"\w", r"\D", r"\W", r"\b", r"\B", r"\x", r"\u",
@@ -46,7 +48,8 @@ fn has_bare_alternative(body: &str) -> bool {
     special_characters(body).any(|(c, depth)| c == '|' && depth == 0)
 }
 
-/// The characters that are neither escaped nor in a character class, each with the number of groups that are open after it.
+/// The characters that are neither escaped nor in a character class, each with the number of groups
+/// that are open after it.
 fn special_characters(pattern: &str) -> impl Iterator<Item = (char, i64)> {
     let (mut escaped, mut class, mut depth) = (false, false, 0);
     pattern.chars().filter_map(move |c| {
@@ -64,8 +67,9 @@ fn special_characters(pattern: &str) -> impl Iterator<Item = (char, i64)> {
     })
 }
 
-/// Adapts character classes. In ECMA-262, `\d` and `\w` match only ASCII, but here they match Unicode. A `[` inside a class is an ordinary
-/// character in ECMA-262, but here it opens a nested class.
+/// Adapts character classes. In ECMA-262, `\d` and `\w` match only ASCII, but here they match
+/// Unicode. A `[` inside a class is an ordinary character in ECMA-262, but here it opens a nested
+/// class.
 fn ascii_classes(pattern: &str) -> String {
     let mut out = String::with_capacity(pattern.len());
     let mut class = false;

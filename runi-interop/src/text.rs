@@ -40,7 +40,8 @@ pub(crate) fn is_name(word: &str) -> bool {
         && word.chars().all(|c| c.is_alphanumeric() || c == '_')
 }
 
-/// Converts a comment to a docstring. The indentation of the first line is ignored, since it follows the comment's opening characters.
+/// Converts a comment to a docstring. The indentation of the first line is ignored, since it
+/// follows the comment's opening characters.
 pub(crate) fn comment(text: &str) -> String {
     let text = text.trim();
     let blanks = |line: &str| line.len() - line.trim_start().len();
@@ -67,7 +68,8 @@ pub(crate) fn field_name(text: &str) -> String {
     }
 }
 
-/// Converts the foreign name of a dataset to a contract name: `order-lines` becomes `OrderLines` with `camel`, otherwise `order_lines`.
+/// Converts the foreign name of a dataset to a contract name: `order-lines` becomes `OrderLines`
+/// with `camel`, otherwise `order_lines`.
 pub(crate) fn contract_name(text: &str, camel: bool) -> String {
     if is_name(text) && (!camel || text.starts_with(|c: char| c.is_uppercase())) {
         return text.to_owned();

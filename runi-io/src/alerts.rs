@@ -21,7 +21,8 @@ enum AlertError {
 
 /// Sends the failure alerts of a pipeline that could not start, with the reasons.
 ///
-/// The run log does not contain these alerts, because there was no run. The result shows which of them failed.
+/// The run log does not contain these alerts, because there was no run. The result shows which of
+/// them failed.
 #[must_use]
 pub fn send_not_started(pipeline: &Pipeline, reasons: &[String], root: &Path) -> Vec<AlertRecord> {
     let at = crate::run_log::rfc3339(chrono::Utc::now());
@@ -111,7 +112,8 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
     let mut sent = Vec::new();
     for alert in alerts {
         for (on, messages) in &reasons {
-            // `any` reports each reason once, so skip `failure` if another alert already contains its reason.
+            // `any` reports each reason once, so skip `failure` if another alert already contains
+            // its reason.
             let is_reported = *on == AlertEvent::Failure
                 && (record.error.is_none() || !ended_by(true).is_empty());
             if messages.is_empty()
@@ -165,7 +167,8 @@ fn post(url: &str, payload: &AlertPayload<'_>) -> Result<(), AlertError> {
 }
 
 fn append(root: &Path, path: &str, payload: &AlertPayload<'_>) -> Result<(), AlertError> {
-    // The same rules apply as for sinks: a relative path must not leave the workspace, not even through a link.
+    // The same rules apply as for sinks: a relative path must not leave the workspace, not even
+    // through a link.
     let path = crate::path::output_file(root, path).map_err(io::Error::other)?;
     let mut line = serde_json::to_vec(payload)?;
     line.push(b'\n');

@@ -1,7 +1,8 @@
 //! The size of batches.
 //!
-//! A batch has a limited number of rows. But a single text can have megabytes, and many rows can share one copy of it. A function, the
-//! quarantine or an output would then write a copy for each row. So the size of the values of a batch is limited, too.
+//! A batch has a limited number of rows. But a single text can have megabytes, and many rows can
+//! share one copy of it. A function, the quarantine or an output would then write a copy for each
+//! row. So the size of the values of a batch is limited, too.
 
 use arrow::array::{
     Array, ArrayData, ArrayRef, AsArray, OffsetSizeTrait, RecordBatch, RecordBatchOptions,
@@ -17,7 +18,8 @@ use rustc_hash::FxHashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The maximum size of all values of a batch together, in bytes. A batch with a single row can be larger.
+/// The maximum size of all values of a batch together, in bytes. A batch with a single row can be
+/// larger.
 const MAX_BYTES: usize = 16 << 20;
 
 /// A batch with this number of rows, even if it has no columns.
@@ -33,7 +35,8 @@ pub fn batch_of(
     )
 }
 
-/// Divides a batch, without copying, so that no part has more than `max_rows` rows or very long values.
+/// Divides a batch, without copying, so that no part has more than `max_rows` rows or very long
+/// values.
 pub fn divide(batch: &RecordBatch, max_rows: usize) -> Vec<RecordBatch> {
     let rows = batch.num_rows();
     // Without weights, only the number of rows counts. This is true for nearly all batches.
@@ -76,7 +79,8 @@ fn fixed_size(ty: &DataType) -> usize {
     }
 }
 
-/// The sum of the weights of a column, or more. Much faster than [`weigh`] for columns without lists.
+/// The sum of the weights of a column, or more. Much faster than [`weigh`] for columns without
+/// lists.
 pub fn at_most(column: &ArrayRef) -> usize {
     // The length of a value is in the lower half of its view.
     let viewed = |views: &[u128]| {
@@ -100,8 +104,8 @@ pub fn at_most(column: &ArrayRef) -> usize {
 
 /// Adds the approximate size in bytes of each value to `weights`.
 ///
-/// The size depends only on the values, and not on their representation or on the size of the batch. Otherwise, the same rows could result
-/// in different blocks.
+/// The size depends only on the values, and not on their representation or on the size of the
+/// batch. Otherwise, the same rows could result in different blocks.
 pub fn weigh(column: &ArrayRef, weights: &mut [usize]) {
     let fixed = fixed_size(column.data_type());
     weights.iter_mut().for_each(|weight| *weight += fixed);
@@ -340,7 +344,8 @@ pub fn without_nulls(rows: BooleanBuffer, array: &dyn Array) -> BooleanBuffer {
     }
 }
 
-/// The total size of the values in bytes. Views can share buffers, so the size of the buffers would be misleading.
+/// The total size of the values in bytes. Views can share buffers, so the size of the buffers would
+/// be misleading.
 pub fn total_size(values: &ArrayRef) -> u64 {
     if let Some(texts) = values.as_string_view_opt()
         && texts.null_count() == 0

@@ -1,4 +1,5 @@
-//! The Gregorian calendar, several times faster than general libraries for dates. The algorithms are those of Howard Hinnant.
+//! The Gregorian calendar, several times faster than general libraries for dates. The algorithms
+//! are those of Howard Hinnant.
 
 use arrow::datatypes::TimeUnit;
 

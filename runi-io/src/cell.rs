@@ -46,7 +46,8 @@ impl CellKind {
     }
 }
 
-/// Only eight bytes, because a batch has about a hundred thousand cells. The length (28 bits) and the kind (4 bits) share a word.
+/// Only eight bytes, because a batch has about a hundred thousand cells. The length (28 bits) and
+/// the kind (4 bits) share a word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CellSpan {
     start: u32,

@@ -17,7 +17,8 @@ pub fn digest_of<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> String 
     ))
 }
 
-/// The digest that a sink reports if it writes exactly these files to `directory`. Each file is given with its path and its digest.
+/// The digest that a sink reports if it writes exactly these files to `directory`. Each file is
+/// given with its path and its digest.
 pub fn directory_digest<'a>(
     directory: &str,
     files: impl Iterator<Item = (&'a str, &'a str)>,

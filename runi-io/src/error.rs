@@ -13,7 +13,8 @@ use std::path::PathBuf;
 pub enum ErrorCategory {
     /// The data or the workspace is wrong: exit code 1.
     Data,
-    /// Something outside of the workspace is wrong, such as a missing file, a full disk or another run: exit code 4.
+    /// Something outside of the workspace is wrong, such as a missing file, a full disk or another
+    /// run: exit code 4.
     Environment,
     /// Somebody else has changed an output while the run published it: exit code 5.
     Rival,
@@ -60,8 +61,9 @@ pub enum StorageError {
     NoConnector { path: String },
 
     #[error(
-        "the environment does not define the connection `{connection}`, or defines it for another database; correct \
-         `[env.NAME.connections]` in `Runi.toml`, or choose the environment with `--env`"
+        "the environment does not define the connection `{connection}`, or defines it for \
+         another database; correct `[env.NAME.connections]` in `Runi.toml`, or choose the \
+         environment with `--env`"
     )]
     NoConnection { connection: String },
 
@@ -81,7 +83,8 @@ pub enum StorageError {
         message: String,
     },
 
-    /// As [`StorageError::BadInput`], for a workbook or a JSON document. Their problems have codes of their own.
+    /// As [`StorageError::BadInput`], for a workbook or a JSON document. Their problems have codes
+    /// of their own.
     #[error("source `{source_name}`: `{file}` {message}")]
     BadShape {
         code: &'static str,
@@ -91,19 +94,22 @@ pub enum StorageError {
     },
 
     #[error(
-        "sink `{sink}`: column `{column}` has a character that its encoding does not have; write `encoding=\"utf-8-sig\"`, or replace it"
+        "sink `{sink}`: column `{column}` has a character that its encoding does not have; write \
+         `encoding=\"utf-8-sig\"`, or replace it"
     )]
     NotEncodable { sink: String, column: String },
 
     /// A file was modified during the run, so its rows may come from different versions of it.
     #[error(
-        "source `{source_name}`: `{file}` was changed while it was read, so nothing was published; run again when the file is complete"
+        "source `{source_name}`: `{file}` was changed while it was read, so nothing was \
+         published; run again when the file is complete"
     )]
     Changed { source_name: String, file: String },
 
     /// The columns of a source differ from its contract in a way that `@drift` does not allow.
     #[error(
-        "source `{source_name}`: the columns do not match contract `{contract}`: {details}; correct the file or the contract"
+        "source `{source_name}`: the columns do not match contract `{contract}`: {details}; \
+         correct the file or the contract"
     )]
     Drift {
         source_name: String,
@@ -118,18 +124,22 @@ pub enum StorageError {
         message: String,
     },
 
-    #[error("`{}` is being written by another run, or by another sink of this one through a link; wait until it ends, or write to another path", path.display())]
+    #[error("`{}` is being written by another run, or by another sink of this one through a \
+         link; wait until it ends, or write to another path", path.display())]
     Busy { path: PathBuf },
 
     /// The publish of an earlier run cannot be completed.
     #[error(
-        "an earlier run has not published {} yet: {}: {}; solve this problem and run again, or delete `{}` to keep the outputs as they are now",
+        "an earlier run has not published {} yet: {}: {}; solve this problem and run again, or \
+         delete `{}` to keep the outputs as they are now",
         quoted(&.0.missing), .0.code, .0.message, .0.journal.display()
     )]
     Unfinished(UnfinishedCommit),
 
-    /// A publish journal that is not trusted would write to a location that no sink of this workspace may write to.
-    #[error("the publish journal `{}` would {step}, but {reason}, so nothing was done; delete it and run again", path.display())]
+    /// A publish journal that is not trusted would write to a location that no sink of this
+    /// workspace may write to.
+    #[error("the publish journal `{}` would {step}, but {reason}, so nothing was done; delete it \
+         and run again", path.display())]
     Untrusted {
         path: PathBuf,
         /// A phrase that continues the sentence after "would".
@@ -152,7 +162,8 @@ pub enum StorageError {
 
     /// The run has decided to publish, but an error came after that.
     #[error(
-        "the outputs {} are not published yet: {error}; solve this problem and run again: the next run publishes them first",
+        "the outputs {} are not published yet: {error}; solve this problem and run again: the \
+         next run publishes them first",
         quoted(paths)
     )]
     Incomplete {
@@ -162,7 +173,8 @@ pub enum StorageError {
 
     /// Somebody else has changed the targets of outputs.
     #[error(
-        "{reasons}; all other outputs are published; run `runi run {again}` to write all of them again"
+        "{reasons}; all other outputs are published; run `runi run {again}` to write all of them \
+         again"
     )]
     Refused {
         reasons: String,

@@ -1,4 +1,5 @@
-//! Directories such as `day=2026-01-05`, which have a column and its value in their name. Hive and Spark write them, too.
+//! Directories such as `day=2026-01-05`, which have a column and its value in their name. Hive and
+//! Spark write them, too.
 
 use std::fmt::Write;
 
@@ -21,7 +22,8 @@ pub fn values(path: &str) -> impl Iterator<Item = (String, Option<String>)> {
     named.map(|(column, value)| (unescape(column), (value != NULL).then(|| unescape(value))))
 }
 
-/// Hive's rule: all characters that a file system or a URL could understand otherwise become `%` and their code.
+/// Hive's rule: all characters that a file system or a URL could understand otherwise become `%`
+/// and their code.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for byte in text.bytes() {

@@ -1,4 +1,5 @@
-//! Resolves the paths of outputs: follows symbolic links, creates parent directories, and rejects relative paths that leave the workspace.
+//! Resolves the paths of outputs: follows symbolic links, creates parent directories, and rejects
+//! relative paths that leave the workspace.
 
 use crate::connector::SINK_STATE_DIRECTORY;
 use crate::error::{StorageError, if_found};
@@ -15,8 +16,8 @@ const MAX_LINKS: usize = 40;
 /// Resolves the path of an output file and creates its parent directory.
 ///
 /// # Errors
-/// When the path is relative and leaves the workspace, when a link leads to a hidden file of the workspace, or when the path exists and is
-/// not a writable file.
+/// When the path is relative and leaves the workspace, when a link leads to a hidden file of the
+/// workspace, or when the path exists and is not a writable file.
 pub fn output_file(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
     let target = resolve(root, path)?;
     match std::fs::metadata(&target) {
@@ -157,7 +158,8 @@ pub(crate) fn is_hidden(relative: &Path) -> bool {
         .is_some_and(|first| first.as_os_str().as_encoded_bytes().starts_with(b"."))
 }
 
-/// Resolves the parent directory of `target`. Creates missing directories, but only inside the workspace.
+/// Resolves the parent directory of `target`. Creates missing directories, but only inside the
+/// workspace.
 fn parent(root: &Path, target: &Path, confined: bool) -> Result<PathBuf, StorageError> {
     let wanted = target.parent().unwrap_or(root);
     let existing = wanted
@@ -197,7 +199,8 @@ fn parent(root: &Path, target: &Path, confined: bool) -> Result<PathBuf, Storage
     if !inside {
         return Err(StorageError::io("write", target)(io::Error::new(
             io::ErrorKind::NotFound,
-            "the directory does not exist; create it, because Runi only creates directories inside the workspace",
+            "the directory does not exist; create it, because Runi only creates directories \
+             inside the workspace",
         )));
     }
 

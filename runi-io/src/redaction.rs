@@ -18,7 +18,8 @@ pub struct SourcePrivacy {
 struct SensitivityLabels {
     /// The current and old names of sensitive columns.
     sensitive: FxHashSet<String>,
-    /// The current and old names of all columns of the contract. Other columns have no label, so they may be sensitive.
+    /// The current and old names of all columns of the contract. Other columns have no label, so
+    /// they may be sensitive.
     known: Option<FxHashSet<String>>,
 }
 
@@ -59,8 +60,8 @@ impl SourcePrivacy {
             .insert(source.to_owned(), SensitivityLabels { sensitive, known });
     }
 
-    /// Whether the values of `column` are hidden: it is sensitive, the source is unknown, or the contract has sensitive fields but not this
-    /// column.
+    /// Whether the values of `column` are hidden: it is sensitive, the source is unknown, or the
+    /// contract has sensitive fields but not this column.
     #[must_use]
     pub fn hides(&self, source: &str, column: &str) -> bool {
         self.sources.get(source).is_none_or(|labels| {
@@ -72,8 +73,8 @@ impl SourcePrivacy {
         })
     }
 
-    /// Whether the name of `column` is hidden if names may be data: the source is unknown, or the contract has sensitive fields but not
-    /// this column.
+    /// Whether the name of `column` is hidden if names may be data: the source is unknown, or the
+    /// contract has sensitive fields but not this column.
     #[must_use]
     pub fn hides_name(&self, source: &str, column: &str) -> bool {
         self.sources.get(source).is_none_or(|labels| {
@@ -85,7 +86,8 @@ impl SourcePrivacy {
         })
     }
 
-    /// A path, or a text with paths, without sensitive values such as that in `name=Ann/part-0.parquet`.
+    /// A path, or a text with paths, without sensitive values such as that in
+    /// `name=Ann/part-0.parquet`.
     #[must_use]
     pub fn shown_path<'f>(&self, source: &str, text: &'f str) -> Cow<'f, str> {
         without_values(text, &|name| self.hides(source, name))
@@ -125,7 +127,8 @@ impl SourcePrivacy {
     }
 }
 
-/// Replaces the values in the names of directories, such as `name=Ann`, where `hides` is true for the name.
+/// Replaces the values in the names of directories, such as `name=Ann`, where `hides` is true for
+/// the name.
 fn without_values<'t>(text: &'t str, hides: &dyn Fn(&str) -> bool) -> Cow<'t, str> {
     // What follows the last `/` is not the name of a directory.
     let Some((directories, file)) = text

@@ -1,7 +1,8 @@
 //! Remembers that an input has only lost rows.
 //!
-//! A scenario that adds rows compares the digests of its inputs with those of earlier runs. After an erasure, it would take a file for a new one,
-//! and add all of its rows again. So `.runi` keeps the digest that each such input had before.
+//! A scenario that adds rows compares the digests of its inputs with those of earlier runs. After
+//! an erasure, it would take a file for a new one, and add all of its rows again. So `.runi` keeps
+//! the digest that each such input had before.
 
 use crate::error::StorageError;
 use runi_model::ir::{NodeId, Pipeline};

@@ -1,6 +1,7 @@
 //! Batches of rows with their positions in the source.
 //!
-//! Only the quarantine needs the positions, so they cost one `Arc` per batch until a row is quarantined.
+//! Only the quarantine needs the positions, so they cost one `Arc` per batch until a row is
+//! quarantined.
 
 use crate::batches::buffers;
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
@@ -33,7 +34,8 @@ pub type UnpackRecord = Arc<dyn Fn(&[u8]) -> Vec<RawCell> + Send + Sync>;
 pub trait RawRecords: Send + Sync + fmt::Debug {
     /// The cells of record `row` (from 0) of the chunk, in the order of the source.
     fn cells(&self, row: usize) -> Vec<RawCell>;
-    /// The bytes that a temporary file keeps of a record. A source that has the text of its records saves the time to split them.
+    /// The bytes that a temporary file keeps of a record. A source that has the text of its records
+    /// saves the time to split them.
     fn pack(&self, row: usize) -> Cow<'_, [u8]> {
         serde_json::to_vec(&self.cells(row))
             .unwrap_or_default()
@@ -47,11 +49,13 @@ pub trait RawRecords: Send + Sync + fmt::Debug {
     fn number(&self, row: usize) -> u64;
     /// The line where the record starts, from 1. `None` for binary formats.
     fn line(&self, row: usize) -> Option<u64>;
-    /// The partition and the offset of the record, if it comes from a [`LogConnection`](crate::source::LogConnection).
+    /// The partition and the offset of the record, if it comes from a
+    /// [`LogConnection`](crate::source::LogConnection).
     fn offset(&self, _row: usize) -> Option<(i32, u64)> {
         None
     }
-    /// Whether unknown column names may contain data: keys of a single JSON object, or cells of a first record that was read as a header.
+    /// Whether unknown column names may contain data: keys of a single JSON object, or cells of a
+    /// first record that was read as a header.
     fn names_are_data(&self) -> bool {
         false
     }
@@ -189,7 +193,8 @@ impl RowBatch {
     }
 }
 
-/// The cells of one column that could not be parsed as the type of their field. They are null in the batch.
+/// The cells of one column that could not be parsed as the type of their field. They are null in
+/// the batch.
 #[derive(Debug, Clone)]
 pub struct CellFailures {
     /// The index of the column in the batch.
@@ -208,7 +213,8 @@ pub struct MalformedRecord {
     pub line: Option<u64>,
     /// At most the first 64 KiB. Bytes that are not UTF-8 are replaced.
     pub raw: String,
-    /// A phrase that continues "the record …", such as "has 3 cells, expected 5". What follows a colon tells something about its text.
+    /// A phrase that continues "the record …", such as "has 3 cells, expected 5". What follows a
+    /// colon tells something about its text.
     pub error: String,
 }
 

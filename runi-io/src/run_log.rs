@@ -1,8 +1,9 @@
 //! The run log, a hash chain.
 //!
-//! `.runi/runs/log.jsonl` has one line per run, and another one if alerts were sent. Each line contains its own hash and the hash of the
-//! previous line, so [`RunLog::verify`] detects changed, removed and reordered lines. Somebody who can write the file can also rewrite the
-//! whole chain. To detect that, keep a copy of the newest hash elsewhere.
+//! `.runi/runs/log.jsonl` has one line per run, and another one if alerts were sent. Each line
+//! contains its own hash and the hash of the previous line, so [`RunLog::verify`] detects changed,
+//! removed and reordered lines. Somebody who can write the file can also rewrite the whole chain.
+//! To detect that, keep a copy of the newest hash elsewhere.
 
 use crate::digests::digest;
 use crate::error::{StorageError, if_found};
@@ -256,7 +257,8 @@ fn last_line(file: &mut File) -> std::io::Result<(u64, Vec<u8>)> {
     }
 }
 
-/// What runs have written. Ten thousand days that run one after the other read each line of the log only once.
+/// What runs have written. Ten thousand days that run one after the other read each line of the log
+/// only once.
 #[derive(Debug, Default)]
 pub struct LastOutputs(Mutex<KnownOutputs>);
 
@@ -269,10 +271,12 @@ pub struct KnownOutputs {
 }
 
 impl LastOutputs {
-    /// For a run of a cluster, whose log has no other scenarios. Each text is a list of [`WrittenOutput`] as JSON, and later ones count.
+    /// For a run of a cluster, whose log has no other scenarios. Each text is a list of
+    /// [`WrittenOutput`] as JSON, and later ones count.
     ///
-    /// The same bytes must keep their identity, or their rows would be added again. So the scenario remembers what the cluster forgets, and
-    /// ignores the writer of bytes that it has read without one.
+    /// The same bytes must keep their identity, or their rows would be added again. So the scenario
+    /// remembers what the cluster forgets, and ignores the writer of bytes that it has read without
+    /// one.
     ///
     /// # Errors
     /// When the state at `root` cannot be read or written.

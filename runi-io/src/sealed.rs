@@ -1,7 +1,8 @@
 //! Temporary files that only this process can read.
 //!
-//! Rows that do not fit into memory may be sensitive. So each file is encrypted with a random key, which exists only in memory. After a
-//! kill, or on a stolen disk, the file is noise. It also has no name, so the system frees its space when the process ends.
+//! Rows that do not fit into memory may be sensitive. So each file is encrypted with a random key,
+//! which exists only in memory. After a kill, or on a stolen disk, the file is noise. It also has
+//! no name, so the system frees its space when the process ends.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -13,7 +14,8 @@ use std::path::Path;
 use std::sync::Mutex;
 use zeroize::Zeroizing;
 
-/// A file of blocks under AES-256-GCM. Blocks are added at the end, and can be read in any order, also while others are added.
+/// A file of blocks under AES-256-GCM. Blocks are added at the end, and can be read in any order,
+/// also while others are added.
 pub struct SealedFile {
     key: LessSafeKey,
     stored: Mutex<SealedBlocks>,

@@ -1,11 +1,13 @@
 //! Temporary files, and the removal of those that killed runs have left.
 //!
-//! A temporary file is in the directory `.runi-tmp` beside the place where it is used, so that it can be renamed to its target. Its name has
-//! no extension, so that no pattern such as `out/*.csv` finds it.
+//! A temporary file is in the directory `.runi-tmp` beside the place where it is used, so that it
+//! can be renamed to its target. Its name has no extension, so that no pattern such as `out/*.csv`
+//! finds it.
 //!
-//! Each process lists its temporary files in `.runi/tmp`. It locks its lists, so a list without a lock belongs to a killed process. The files
-//! in this list can be removed. Locks are more reliable than process IDs, which the system reuses. The lists also make it unnecessary to
-//! search the whole workspace.
+//! Each process lists its temporary files in `.runi/tmp`. It locks its lists, so a list without a
+//! lock belongs to a killed process. The files in this list can be removed. Locks are more reliable
+//! than process IDs, which the system reuses. The lists also make it unnecessary to search the
+//! whole workspace.
 
 use crate::commit::lock::{is_lock_file, remove_dead};
 use crate::error::{StorageError, if_found};
@@ -16,11 +18,12 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
-/// The name of the directories for temporary files. Sources skip them, because the name starts with a dot. It is not `.runi`, because this
-/// directory of a workspace can be on another disk.
+/// The name of the directories for temporary files. Sources skip them, because the name starts with
+/// a dot. It is not `.runi`, because this directory of a workspace can be on another disk.
 pub const DIRECTORY: &str = ".runi-tmp";
 
-/// How often an operation is tried again after another process has removed its directory or locked its file.
+/// How often an operation is tried again after another process has removed its directory or locked
+/// its file.
 pub const TRIES: usize = 32;
 
 /// Returns the directory for the temporary files of `place`, and creates it if necessary.
@@ -33,7 +36,8 @@ pub(crate) fn directory(place: &Path) -> io::Result<PathBuf> {
 pub(crate) fn create_shared(path: &Path) -> io::Result<()> {
     match std::fs::create_dir(path) {
         Ok(()) => {
-            // Whoever may write to the place must be able to write here too, and to remove what a killed run has left.
+            // Whoever may write to the place must be able to write here too, and to remove what a
+            // killed run has left.
             if let Some(Ok(found)) = path.parent().map(std::fs::metadata) {
                 let _ = std::fs::set_permissions(path, found.permissions());
             }
@@ -55,8 +59,8 @@ pub(crate) fn create_shared(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates something in the directory for the temporary files of `place`. Tries again if another process has just removed the directory,
-/// because it was empty.
+/// Creates something in the directory for the temporary files of `place`. Tries again if another
+/// process has just removed the directory, because it was empty.
 pub fn create_in<T>(place: &Path, create: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
     let mut tries = 0;
     loop {
@@ -68,7 +72,8 @@ pub fn create_in<T>(place: &Path, create: impl Fn(&Path) -> io::Result<T>) -> io
     }
 }
 
-/// Whether `path` can be a temporary file. A link with the name of the directory could lead to any other place.
+/// Whether `path` can be a temporary file. A link with the name of the directory could lead to any
+/// other place.
 pub(crate) fn is_temporary(path: &Path) -> bool {
     let Some(directory) = path.parent() else {
         return false;
@@ -79,10 +84,12 @@ pub(crate) fn is_temporary(path: &Path) -> bool {
         && !directory.is_symlink()
 }
 
-/// Creates and locks a file in `directory`. Names sort by time. `lock` is [`File::try_lock`], except in tests.
+/// Creates and locks a file in `directory`. Names sort by time. `lock` is [`File::try_lock`],
+/// except in tests.
 ///
 /// # Errors
-/// When the file cannot be created, or the file system does not support locks, like some network file systems.
+/// When the file cannot be created, or the file system does not support locks, like some network
+/// file systems.
 pub(crate) fn create_locked(
     directory: &Path,
     lock: impl Fn(&File) -> Result<(), TryLockError>,
@@ -114,7 +121,8 @@ pub(crate) fn create_locked(
     )))
 }
 
-/// Opens a file to lock and read it. Some network file systems only lock files that are open for writing.
+/// Opens a file to lock and read it. Some network file systems only lock files that are open for
+/// writing.
 pub(crate) fn open_to_lock(path: &Path) -> io::Result<File> {
     match OpenOptions::new().read(true).write(true).open(path) {
         // It may belong to another user, who only lets us read it.
@@ -126,7 +134,8 @@ pub(crate) fn open_to_lock(path: &Path) -> io::Result<File> {
 /// A locked list of temporary files of this process. Dropping it removes it.
 #[derive(Debug)]
 pub struct TempList {
-    /// The workspace. The paths of its files are relative, so that they stay valid when it is moved.
+    /// The workspace. The paths of its files are relative, so that they stay valid when it is
+    /// moved.
     root: PathBuf,
     path: PathBuf,
     file: File,
@@ -170,7 +179,8 @@ impl Drop for TempList {
     }
 }
 
-/// A directory for data that does not fit into memory. Dropping it removes the directory with its content.
+/// A directory for data that does not fit into memory. Dropping it removes the directory with its
+/// content.
 ///
 /// It is inside the workspace, because `/tmp` is often small or in memory.
 #[derive(Debug)]
@@ -201,7 +211,8 @@ impl TempDirectory {
         &self.path
     }
 
-    /// Whether a publish journal needs the content from now on. If so, it stays until a sweep finds no journal.
+    /// Whether a publish journal needs the content from now on. If so, it stays until a sweep finds
+    /// no journal.
     pub fn keep(&mut self, is_needed: bool) {
         self.list.is_needed = is_needed;
     }
@@ -232,12 +243,14 @@ pub(crate) fn remove_if_empty(temporary: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the temporary files of killed runs. Returns the number of removed files. A file that cannot be removed stays in its list.
+/// Removes the temporary files of killed runs. Returns the number of removed files. A file that
+/// cannot be removed stays in its list.
 pub(crate) fn sweep(root: &Path) -> Result<usize, StorageError> {
     sweep_below(root, "").map(|(removed, _)| removed)
 }
 
-/// The same for the runs whose state is the directory `below` in `.runi`. Also returns how many lists stay.
+/// The same for the runs whose state is the directory `below` in `.runi`. Also returns how many
+/// lists stay.
 pub fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), StorageError> {
     let directory = state::readable_path(root, &format!("{below}/tmp"))?;
     let Some(entries) =
@@ -266,7 +279,8 @@ pub fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), StorageEr
             Err(TryLockError::WouldBlock) => continue,
             Err(TryLockError::Error(error)) => return Err(StorageError::io("lock", path)(error)),
         }
-        // The run may have decided to publish these files shortly before it was killed. Check this only after the lock is free.
+        // The run may have decided to publish these files shortly before it was killed. Check this
+        // only after the lock is free.
         if crate::commit::is_publishing(root, below)? {
             continue;
         }
@@ -290,7 +304,8 @@ pub fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), StorageEr
 
 fn remove_listed(root: &Path, below: &str, names: &[u8]) -> Result<usize, StorageError> {
     let mut removed = 0;
-    // The list may be truncated, or may not be a list at all. So only remove files with the path of a temporary file.
+    // The list may be truncated, or may not be a list at all. So only remove files with the path of
+    // a temporary file.
     let paths = names
         .split(|byte| *byte == b'\0')
         .filter_map(name_of)
@@ -319,7 +334,8 @@ pub(crate) fn name_of(bytes: &[u8]) -> Option<&OsStr> {
     Some(std::os::unix::ffi::OsStrExt::from_bytes(bytes))
 }
 
-/// Reads a path from a list or a lock file. Ignores paths that are not UTF-8, because they cannot be restored safely on this system.
+/// Reads a path from a list or a lock file. Ignores paths that are not UTF-8, because they cannot
+/// be restored safely on this system.
 #[cfg(not(unix))]
 pub(crate) fn name_of(bytes: &[u8]) -> Option<&OsStr> {
     std::str::from_utf8(bytes).ok().map(OsStr::new)

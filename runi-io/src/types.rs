@@ -1,7 +1,8 @@
 //! Converts between the types of Runi and those of Arrow.
 //!
-//! All batches in the engine have the layout of [`to_arrow`]. Text is `Utf8View`: filters and joins copy 16-byte views instead of the text,
-//! and DataFusion's planner and Parquet reader prefer it. File readers accept every layout that [`from_arrow`] supports, and cast it once.
+//! All batches in the engine have the layout of [`to_arrow`]. Text is `Utf8View`: filters and joins
+//! copy 16-byte views instead of the text, and DataFusion's planner and Parquet reader prefer it.
+//! File readers accept every layout that [`from_arrow`] supports, and cast it once.
 
 use crate::json;
 use arrow::datatypes::{
@@ -15,7 +16,8 @@ use std::sync::Arc;
 /// The metadata key for the values of an enum, one per line. Only columns in type checks have it.
 pub const ENUM_VALUES: &str = "runi.enum";
 
-/// The canonical Arrow layout of a type. An enum is text; `null` and unknown types are Arrow's null type.
+/// The canonical Arrow layout of a type. An enum is text; `null` and unknown types are Arrow's null
+/// type.
 #[must_use]
 pub fn to_arrow(ty: &DataType) -> ArrowType {
     match ty {
@@ -75,7 +77,8 @@ pub fn to_arrow_field(column: &Column) -> Field {
     Field::new(&column.name, ty, nullable)
 }
 
-/// Like [`to_arrow_schema`], but for type checks: the metadata of enum columns contains their values.
+/// Like [`to_arrow_schema`], but for type checks: the metadata of enum columns contains their
+/// values.
 #[must_use]
 pub fn to_typed_schema(schema: &Schema) -> SchemaRef {
     let fields = schema.columns.iter().map(|column| {
@@ -101,8 +104,8 @@ pub fn to_arrow_schema(schema: &Schema) -> SchemaRef {
     ))
 }
 
-/// The Runi type for an Arrow type. Accepts all layouts of text, binary values and lists, and dictionaries. `None` for types that Runi does
-/// not support, such as unions and 256-bit decimals.
+/// The Runi type for an Arrow type. Accepts all layouts of text, binary values and lists, and
+/// dictionaries. `None` for types that Runi does not support, such as unions and 256-bit decimals.
 #[must_use]
 pub fn from_arrow(ty: &ArrowType) -> Option<DataType> {
     Some(match ty {
@@ -175,7 +178,8 @@ pub fn type_name(ty: &ArrowType) -> String {
     from_arrow(ty).map_or_else(|| ty.to_string(), |ty| ty.to_string())
 }
 
-/// The layout that values of this type have in all batches. Some functions return another one, and need a cast.
+/// The layout that values of this type have in all batches. Some functions return another one, and
+/// need a cast.
 pub fn canonical_layout(ty: &ArrowType) -> ArrowType {
     from_arrow(ty).map_or_else(|| ty.clone(), |ty| to_arrow(&ty))
 }
@@ -198,7 +202,8 @@ fn from_arrow_unit(unit: ArrowUnit) -> TimeUnit {
     }
 }
 
-/// Whether every value of type `from` can be stored in a column of type `to`, without loss and without a cast that can fail.
+/// Whether every value of type `from` can be stored in a column of type `to`, without loss and
+/// without a cast that can fail.
 #[must_use]
 pub fn widens(from: &DataType, to: &DataType) -> bool {
     use DataType::{
@@ -208,7 +213,8 @@ pub fn widens(from: &DataType, to: &DataType) -> bool {
     if let Some((min, max)) = from.integer_bounds() {
         return match to {
             Unknown => true,
-            // All integers up to 2^24 have an exact 32-bit float, and all integers up to 2^53 an exact 64-bit float.
+            // All integers up to 2^24 have an exact 32-bit float, and all integers up to 2^53 an
+            // exact 64-bit float.
             Float32 => max < 1 << 24,
             Float64 => max < 1 << 53,
             Decimal { precision, scale } => {

@@ -146,7 +146,8 @@ impl LanguageServer {
 
         if self.running.threads >= MAX_RUNNING {
             return Err(RequestFailure::failed(format!(
-                "{MAX_RUNNING} previews or tests are still running; wait for them, or restart the language server"
+                "{MAX_RUNNING} previews or tests are still running; wait for them, or restart \
+                 the language server"
             )));
         }
 
@@ -171,7 +172,8 @@ impl LanguageServer {
         Ok(())
     }
 
-    /// All other requests are answered before the next message is read, so only a command can be cancelled.
+    /// All other requests are answered before the next message is read, so only a command can be
+    /// cancelled.
     pub(crate) fn cancel(&mut self, id: RequestId) {
         if self.running.titles.remove(&id).is_some() {
             self.respond(
@@ -231,7 +233,8 @@ impl LanguageServer {
 }
 
 impl RunningJobs {
-    /// Writes a result to a file that only the user can read, and that is removed when the server ends.
+    /// Writes a result to a file that only the user can read, and that is removed when the server
+    /// ends.
     fn store(&mut self, text: &str) -> Option<PathBuf> {
         if self.results.is_none() {
             let mut builder = tempfile::Builder::new();

@@ -31,7 +31,8 @@ fn workspace_of(uri: &Url) -> Option<(PathBuf, String)> {
     (path == MANIFEST || FileRole::of(&path).is_some()).then_some((root, path))
 }
 
-/// A name for a file without a workspace, whose extension says what it is. `None` if it is not a Runi file.
+/// A name for a file without a workspace, whose extension says what it is. `None` if it is not a
+/// Runi file.
 fn lone_name(uri: &Url, language: &str) -> Option<&'static str> {
     match (FileRole::of(uri.path()), language) {
         (Some(FileRole::Feature), _) | (None, "runi-feature") => Some("file.dsl"),

@@ -1,6 +1,8 @@
-//! Converts between offsets in bytes and the positions of the protocol, whose columns count UTF-16 code units.
+//! Converts between offsets in bytes and the positions of the protocol, whose columns count UTF-16
+//! code units.
 //!
-//! See the [LSP definition of positions](https://microsoft.github.io/language-server-protocol/specifications/lsp/3.17/specification/#position).
+//! See the [LSP definition of
+//! positions](https://microsoft.github.io/language-server-protocol/specifications/lsp/3.17/specification/#position).
 
 use lsp_types::{Position, Range, TextEdit};
 use runi_lang::ide::difference;
@@ -10,8 +12,8 @@ use std::sync::Arc;
 pub(crate) struct Utf16LineIndex {
     text: Arc<str>,
     starts: Vec<usize>,
-    /// The offset of each character outside ASCII, and how many more bytes than code units the text has up to its end. With these, a
-    /// position does not cost more in a long line.
+    /// The offset of each character outside ASCII, and how many more bytes than code units the text
+    /// has up to its end. With these, a position does not cost more in a long line.
     wide: Vec<(usize, usize)>,
 }
 
@@ -106,7 +108,8 @@ impl Utf16LineIndex {
         }
     }
 
-    /// At most one edit, which replaces the lines that differ. The cursor stays where it is in all others.
+    /// At most one edit, which replaces the lines that differ. The cursor stays where it is in all
+    /// others.
     pub(crate) fn edits_to(&self, text: &str) -> Vec<TextEdit> {
         let text = self.with_line_ends(text);
         if *self.text == *text {

@@ -174,7 +174,8 @@ fn kinds(kind: OutlineKind) -> (SymbolKind, CompletionItemKind) {
     }
 }
 
-/// Keeps code spans, and escapes the rest. With an image in its documentation, a workspace could make the editor connect to a server.
+/// Keeps code spans, and escapes the rest. With an image in its documentation, a workspace could
+/// make the editor connect to a server.
 fn markdown(text: &str) -> String {
     let parts: Vec<&str> = text.split('`').collect();
     let is_code = |at: usize, part: &str| {

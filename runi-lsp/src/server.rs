@@ -69,7 +69,8 @@ pub(crate) struct LanguageServer {
     asked: i32,
 }
 
-/// Serves an editor until it says `exit` or closes the input. Returns whether it has said `shutdown` before.
+/// Serves an editor until it says `exit` or closes the input. Returns whether it has said
+/// `shutdown` before.
 ///
 /// # Errors
 /// When a thread cannot be started, or the output cannot be written.
@@ -81,7 +82,8 @@ pub fn serve(
     thread_pool(&host)?.install(|| answer_messages(input, output, host))
 }
 
-/// Messages and whole checks each have their own threads. In a shared pool, a key would wait for a check, a preview or a test.
+/// Messages and whole checks each have their own threads. In a shared pool, a key would wait for a
+/// check, a preview or a test.
 fn thread_pool(host: &LspHost) -> io::Result<rayon::ThreadPool> {
     rayon::ThreadPoolBuilder::new()
         .stack_size(host.stack_size)

@@ -1,4 +1,5 @@
-//! Reads the messages of an editor. The reader of `lsp-server` ends at the first invalid one, and allocates any length that a header names.
+//! Reads the messages of an editor. The reader of `lsp-server` ends at the first invalid one, and
+//! allocates any length that a header names.
 //!
 //! See the [JSON-RPC 2.0 specification](https://www.jsonrpc.org/specification).
 
@@ -51,7 +52,8 @@ fn read_header(input: &mut impl BufRead) -> Option<u64> {
             .ok()
             .filter(|count| *count > 0)?;
         let line = String::from_utf8_lossy(&line).to_ascii_lowercase();
-        // After a wrong length, the rest of a message comes before the next header in the same line.
+        // After a wrong length, the rest of a message comes before the next header in the same
+        // line.
         if let Some((_, value)) = line.rsplit_once(LENGTH) {
             length = value.trim().parse().ok();
         } else if line.trim().is_empty() && length.is_some() {

@@ -5,8 +5,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The version of a document, written as the number `N`. Reading any other version is an error.
 ///
-/// A document keeps its version while every reader of that version still understands it: fields may be added with a default. Raise `N` when
-/// a field is removed, renamed or gets another meaning.
+/// A document keeps its version while every reader of that version still understands it: fields may
+/// be added with a default. Raise `N` when a field is removed, renamed or gets another meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DocumentVersion<const N: u32>;
 

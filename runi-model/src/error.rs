@@ -42,7 +42,8 @@ impl MissingFeature {
     }
 }
 
-/// The text of an error and of its causes. Many libraries leave the causes out of their texts, and some do not.
+/// The text of an error and of its causes. Many libraries leave the causes out of their texts, and
+/// some do not.
 #[must_use]
 pub fn with_causes(error: &dyn Error) -> String {
     let mut text = error.to_string();

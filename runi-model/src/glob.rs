@@ -19,7 +19,8 @@ pub fn matcher(pattern: &str) -> Option<GlobSet> {
     compile(pattern, GlobBuilder::new(pattern).literal_separator(true))
 }
 
-/// As [`matcher`], for patterns with another syntax. A matcher for a single glob would panic when it is too deeply nested.
+/// As [`matcher`], for patterns with another syntax. A matcher for a single glob would panic when
+/// it is too deeply nested.
 #[must_use]
 pub fn compile(pattern: &str, syntax: &GlobBuilder<'_>) -> Option<GlobSet> {
     let glob = syntax.build().ok().filter(|_| pattern.len() <= MAX_PATH)?;
@@ -38,7 +39,8 @@ pub fn parents(path: &str) -> impl DoubleEndedIterator<Item = &str> {
         .filter_map(|(end, _)| path.get(..end))
 }
 
-/// Removes `./` at the beginning and `/` at the end, so that different spellings of a path are equal.
+/// Removes `./` at the beginning and `/` at the end, so that different spellings of a path are
+/// equal.
 #[must_use]
 pub fn trim_path(path: &str) -> &str {
     path.strip_prefix("./")

@@ -20,8 +20,8 @@ pub struct ScenarioGraph {
 }
 
 impl ScenarioGraph {
-    /// Each scenario is given as the paths that it reads, with their formats, and those that it writes. It can read files, directories and
-    /// globs. Nodes are numbered by position.
+    /// Each scenario is given as the paths that it reads, with their formats, and those that it
+    /// writes. It can read files, directories and globs. Nodes are numbered by position.
     #[must_use]
     pub fn new<'a, I, O>(scenarios: impl IntoIterator<Item = (I, O)>) -> Self
     where
@@ -96,7 +96,8 @@ impl ScenarioGraph {
             .unwrap_or_default()
     }
 
-    /// All nodes that are reachable from `start`: its writers if `up` is set, else its readers. Contains `start` only if it is in a cycle.
+    /// All nodes that are reachable from `start`: its writers if `up` is set, else its readers.
+    /// Contains `start` only if it is in a cycle.
     #[must_use]
     pub fn reachable(&self, start: &[usize], up: bool) -> BTreeSet<usize> {
         let neighbors = if up { Self::upstream } else { Self::downstream };

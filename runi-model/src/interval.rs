@@ -167,7 +167,8 @@ impl FromStr for Interval {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str = "expected a month, a day or an hour, such as `2026-01`, `2026-01-05` or `2026-01-05T13`";
+        const EXPECTED: &str = "expected a month, a day or an hour, such as `2026-01`, \
+             `2026-01-05` or `2026-01-05T13`";
         let date = |text: &str| {
             text.parse::<Date>()
                 .map(Date::to_unix)
@@ -188,7 +189,8 @@ impl FromStr for Interval {
     }
 }
 
-/// The first and the last interval of each gap between the given ones, which must have the same unit.
+/// The first and the last interval of each gap between the given ones, which must have the same
+/// unit.
 #[must_use]
 pub fn gaps(intervals: &BTreeSet<Interval>) -> Vec<(Interval, Interval)> {
     let pairs = intervals.iter().zip(intervals.iter().skip(1));

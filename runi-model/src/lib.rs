@@ -64,7 +64,8 @@ pub mod types;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Locks a mutex, even if a thread has panicked while it had the lock. The work fails in this case, but other threads must still end.
+/// Locks a mutex, even if a thread has panicked while it had the lock. The work fails in this case,
+/// but other threads must still end.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

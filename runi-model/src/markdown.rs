@@ -2,7 +2,8 @@
 //!
 //! See the [GitHub Flavored Markdown specification](https://github.github.com/gfm/).
 
-/// Any text as a code span on one line, also inside a table. Mentions and links have no effect in it.
+/// Any text as a code span on one line, also inside a table. Mentions and links have no effect in
+/// it.
 #[must_use]
 pub fn code(content: &str) -> String {
     let flat: String = content
@@ -43,7 +44,8 @@ pub fn text(content: &str) -> String {
                 '<' => out.push_str("&lt;"),
                 '>' => out.push_str("&gt;"),
                 '&' => out.push_str("&amp;"),
-                // The entity prevents mentions, and unlike a zero-width joiner it is visible in the source.
+                // The entity prevents mentions, and unlike a zero-width joiner it is visible in the
+                // source.
                 '@' => out.push_str("&#64;"),
                 '#' => out.push_str("&#35;"),
                 '|' | '*' | '_' | '[' | ']' | '\\' | '~' | '!' => {

@@ -44,7 +44,8 @@ pub fn snake_case(name: &str) -> String {
     out
 }
 
-/// The name of a source, which is also that of its view: `as NAME`, else the contract in snake case, else `source`.
+/// The name of a source, which is also that of its view: `as NAME`, else the contract in snake
+/// case, else `source`.
 #[must_use]
 pub fn source_name(alias: Option<&str>, contract: Option<&str>) -> String {
     alias
@@ -66,8 +67,9 @@ pub struct SinkArgs<'a> {
     pub target: Option<&'a str>,
 }
 
-/// The names of the sinks of a scenario, in order: `name=`, else `invalid` for the quarantine, else the contract in snake case, else the
-/// file name without extensions, else `sink`. Repeated names get `#2`, `#3` and so on.
+/// The names of the sinks of a scenario, in order: `name=`, else `invalid` for the quarantine, else
+/// the contract in snake case, else the file name without extensions, else `sink`. Repeated names
+/// get `#2`, `#3` and so on.
 #[must_use]
 pub fn sink_names<'a>(sinks: impl IntoIterator<Item = SinkArgs<'a>>) -> Vec<String> {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();

@@ -5,7 +5,8 @@
 use regex::{Error, Regex, RegexBuilder};
 use regex_syntax::hir::{Class, Hir, HirKind};
 
-/// The maximum size of a pattern: the number of ranges of characters, with all repetitions written out. `\w{500}` has as many.
+/// The maximum size of a pattern: the number of ranges of characters, with all repetitions written
+/// out. `\w{500}` has as many.
 const MAX_SIZE: usize = 400_000;
 
 /// More than the memory of every pattern of this size, in bytes.

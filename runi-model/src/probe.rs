@@ -6,7 +6,8 @@ use crate::types::DataType;
 use serde::Serialize;
 use std::path::Path;
 
-/// A question about the effect of a change on current data. It counts the rows that violate the change.
+/// A question about the effect of a change on current data. It counts the rows that violate the
+/// change.
 ///
 /// Columns have the names of the *old* contract, because these are the names in the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -25,7 +26,8 @@ pub enum ProbeQuery {
         /// For example `range` on `price`.
         rules: Vec<RuleName>,
     },
-    /// How many rows have a duplicate or incomplete key? Columns have the names of the new contract.
+    /// How many rows have a duplicate or incomplete key? Columns have the names of the new
+    /// contract.
     Key { columns: Vec<String> },
     /// How many rows have the same values in these columns as another row?
     Duplicates { columns: Vec<String> },
@@ -79,7 +81,8 @@ pub struct ProbeResult {
     pub violating: u64,
     /// Rows that break one of the rules and are already invalid under the old contract.
     pub already_invalid: u64,
-    /// Rows that break one of the rules with the policy `fail` in the new contract, whether they were valid or not.
+    /// Rows that break one of the rules with the policy `fail` in the new contract, whether they
+    /// were valid or not.
     pub failing: u64,
     pub method: ProbeMethod,
     /// The first few rows that break a rule.
@@ -110,7 +113,8 @@ pub struct ProbeError {
 ///
 /// Errors are shown with the results and do not stop a comparison.
 pub trait DataProbe {
-    /// Answers all questions about one source, in their order. An answer is `None` when the contract does not have the rule.
+    /// Answers all questions about one source, in their order. An answer is `None` when the
+    /// contract does not have the rule.
     ///
     /// # Errors
     /// When a file is missing or unreadable, or a rule does not compile.

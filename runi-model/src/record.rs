@@ -33,7 +33,8 @@ impl std::fmt::Display for RunStatus {
 pub enum NotWritten {
     /// An earlier run has added these rows: it had the same inputs and the same scenario.
     Unchanged,
-    /// The target was changed by somebody else while the run published, or does not accept the rows any more.
+    /// The target was changed by somebody else while the run published, or does not accept the rows
+    /// any more.
     Refused {
         /// A phrase that continues the sentence after the path.
         message: String,
@@ -43,7 +44,8 @@ pub enum NotWritten {
 }
 
 impl NotWritten {
-    /// The reason as a phrase that continues the sentence after the path. `None` if nothing is wrong.
+    /// The reason as a phrase that continues the sentence after the path. `None` if nothing is
+    /// wrong.
     #[must_use]
     pub fn message(&self) -> Option<&str> {
         match self {
@@ -66,10 +68,12 @@ pub struct UnwrittenRecord {
     pub reason: NotWritten,
 }
 
-/// What a run has processed. Two runs with the same batch have the same rows, but perhaps in another order.
+/// What a run has processed. Two runs with the same batch have the same rows, but perhaps in
+/// another order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchRecord {
-    /// The digest of everything that the run has read. If another run has written an input, this is what that run has read.
+    /// The digest of everything that the run has read. If another run has written an input, this is
+    /// what that run has read.
     pub inputs: String,
     /// The digest of the compiled scenario, and of those that have written its inputs.
     pub scenario: String,
@@ -117,7 +121,8 @@ pub struct RunRecord {
     pub contracts: BTreeMap<String, String>,
     pub lineage: Vec<SinkLineage>,
     pub inputs: Vec<FileRecord>,
-    /// For each source with `since=COLUMN`, the greatest value that any run has read, as `source.column`. Empty if no row had a value.
+    /// For each source with `since=COLUMN`, the greatest value that any run has read, as
+    /// `source.column`. Empty if no row had a value.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub positions: BTreeMap<String, String>,
     /// Where a stream stands after this batch. `None` for other runs, and if the batch has failed.
@@ -130,17 +135,20 @@ pub struct RunRecord {
     pub outputs: Vec<FileRecord>,
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub unwritten: Vec<UnwrittenRecord>,
-    /// The digest of the artifact that ran, such as `sha256:3f2a…`. `None` if the files of a workspace ran.
+    /// The digest of the artifact that ran, such as `sha256:3f2a…`. `None` if the files of a
+    /// workspace ran.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub artifact: Option<String>,
-    /// The run in another environment that has computed the outputs. This one has only published them.
+    /// The run in another environment that has computed the outputs. This one has only published
+    /// them.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub promoted: Option<String>,
-    /// The quarantined records that the run has read instead of a source, in this order. Empty unless it is a replay.
+    /// The quarantined records that the run has read instead of a source, in this order. Empty
+    /// unless it is a replay.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub replayed: Vec<ReplayedRecord>,
-    /// Set when the run ended while it published. This is the time when a later command completed the publish and wrote this record, in
-    /// RFC 3339, UTC.
+    /// Set when the run ended while it published. This is the time when a later command completed
+    /// the publish and wrote this record, in RFC 3339, UTC.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub completed_at: Option<String>,
 }
@@ -156,9 +164,11 @@ pub struct StreamRecord {
     pub late: u64,
     /// The rows that wait for their windows, or for a join.
     pub held: u64,
-    /// The records of logs, and the files of directories, that it has not read yet. For a table that it follows, the bytes of the WAL.
+    /// The records of logs, and the files of directories, that it has not read yet. For a table
+    /// that it follows, the bytes of the WAL.
     pub lag: u64,
-    /// The bytes of WAL that the server kept for it when the batch began. `None` unless it follows a table.
+    /// The bytes of WAL that the server kept for it when the batch began. `None` unless it follows
+    /// a table.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub retained_bytes: Option<u64>,
     /// In milliseconds since 1970. `None` before the first events, and without a window.

@@ -202,7 +202,8 @@ impl FromStr for Duration {
     }
 }
 
-/// A share of rows, written `1%` or `0.05%`. It is stored in parts per million, so that comparisons are exact.
+/// A share of rows, written `1%` or `0.05%`. It is stored in parts per million, so that comparisons
+/// are exact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Percent {

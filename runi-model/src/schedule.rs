@@ -1,6 +1,7 @@
 //! When a cluster runs a scenario by itself. All times are in seconds since 1970.
 //!
-//! See the [crontab format](https://pubs.opengroup.org/onlinepubs/9699919799/utilities/crontab.html).
+//! See the [crontab
+//! format](https://pubs.opengroup.org/onlinepubs/9699919799/utilities/crontab.html).
 
 use crate::scalar::Duration;
 use chrono::{DateTime, TimeZone};
@@ -123,8 +124,8 @@ impl OverlapPolicy {
 
 /// The times of a cron pattern in a zone.
 ///
-/// When summer time skips or repeats an hour, a pattern with fixed minutes and hours has each of its times once: at the end of the gap, or in
-/// the first pass. Other patterns follow the clock.
+/// When summer time skips or repeats an hour, a pattern with fixed minutes and hours has each of
+/// its times once: at the end of the gap, or in the first pass. Other patterns follow the clock.
 #[derive(Debug, Clone)]
 pub struct CronTimes {
     cron: croner::Cron,

@@ -71,7 +71,8 @@ pub enum DataType {
     Map(Box<DataType>, Box<DataType>),
     /// The SQL type of a bare `null`.
     Null,
-    /// An unknown type after an earlier error. It is compatible with everything, so that one mistake gives one diagnostic.
+    /// An unknown type after an earlier error. It is compatible with everything, so that one
+    /// mistake gives one diagnostic.
     Unknown,
     /// Any JSON value. Its kind may differ from row to row.
     Json,

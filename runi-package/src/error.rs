@@ -28,7 +28,8 @@ pub enum PackageError {
     LocallyModified { package: String },
     #[error("`packages/{package}` has files that are not from this package")]
     DirectoryOccupied { package: String },
-    /// The source now serves a different workspace, an older version, or new contents for a pinned version.
+    /// The source now serves a different workspace, an older version, or new contents for a pinned
+    /// version.
     #[error("the package `{package}` is not updated: {reason}")]
     SuspiciousUpdate { package: String, reason: String },
     #[error("{}", .0.message)]

@@ -38,7 +38,8 @@ impl FetchedPackage {
             .map(|(name, path)| format!("`path = \"{path}\"` under `[plugins.{name}]`"))
     }
 
-    /// The files in the directory of the package that belong to it, before or after it is installed.
+    /// The files in the directory of the package that belong to it, before or after it is
+    /// installed.
     fn replaced(
         &self,
         root: &Path,
@@ -84,8 +85,8 @@ impl FetchedPackage {
     /// Checks that this package may replace the installed version.
     ///
     /// # Errors
-    /// [`PackageError::SuspiciousUpdate`], or the errors of [`Self::check_directory`]. The latter do
-    /// not apply to [`UpdateMode::Locked`], which exists to restore the vendored files.
+    /// [`PackageError::SuspiciousUpdate`], or the errors of [`Self::check_directory`]. The latter
+    /// do not apply to [`UpdateMode::Locked`], which exists to restore the vendored files.
     pub fn check_update(
         &self,
         root: &Path,

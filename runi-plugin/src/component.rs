@@ -74,7 +74,8 @@ pub(crate) fn compiled(
         .find(|(name, _)| !name.starts_with("runi:plugin/"))
     {
         return Err(reject(format!(
-            "imports `{name}`, which plugins do not get; build it without WASI, for `wasm32-unknown-unknown`"
+            "imports `{name}`, which plugins do not get; build it without WASI, for \
+             `wasm32-unknown-unknown`"
         )));
     }
 

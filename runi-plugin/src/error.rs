@@ -174,13 +174,15 @@ impl fmt::Display for PluginError {
 
         let allow = |setting: String| {
             format!(
-                "correct the plugin, or write `{setting}` under `[plugins.{plugin}]` in `Runi.toml`"
+                "correct the plugin, or write `{setting}` under `[plugins.{plugin}]` in \
+                 `Runi.toml`"
             )
         };
         match &self.problem {
             PluginFailure::NotAllowed => write!(
                 f,
-                "is a program, which can do everything that you can; if you trust it, allow it with `export {ALLOW_PLUGINS}={plugin}`"
+                "is a program, which can do everything that you can; if you trust it, allow it \
+                 with `export {ALLOW_PLUGINS}={plugin}`"
             ),
             PluginFailure::WasmDisabled => write!(f, "cannot start: {NO_WASM}"),
             PluginFailure::CannotStart { why } => write!(f, "cannot start: {}", one_line(why)),

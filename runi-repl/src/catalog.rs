@@ -40,7 +40,8 @@ pub(crate) struct CatalogTable {
     pub sink: Option<usize>,
 }
 
-/// The name of a node in its scenario. The compiler adds nodes such as `trades#window`, which replace their source.
+/// The name of a node in its scenario. The compiler adds nodes such as `trades#window`, which
+/// replace their source.
 pub(crate) fn view(node: &PipelineNode) -> &str {
     node.name.split('#').next().unwrap_or_default()
 }
@@ -136,7 +137,8 @@ impl ReplCatalog {
         catalog
     }
 
-    /// The sources of inferred scenarios. A column counts as sensitive if it, or a key inside it, has one of the `hidden` names.
+    /// The sources of inferred scenarios. A column counts as sensitive if it, or a key inside it,
+    /// has one of the `hidden` names.
     #[must_use]
     pub fn of_data(
         mut pipelines: Vec<Pipeline>,
@@ -211,8 +213,8 @@ impl ReplCatalog {
         catalog
     }
 
-    /// Adds tables, each with its name and its scenario. If different ones have the same name, it gets their scenarios as a prefix. Returns the
-    /// scenario and the final name of each.
+    /// Adds tables, each with its name and its scenario. If different ones have the same name, it
+    /// gets their scenarios as a prefix. Returns the scenario and the final name of each.
     fn add(&mut self, found: Vec<(String, String, CatalogTable)>) -> Vec<(String, String)> {
         let mut first: BTreeMap<&str, &PipelineNode> = BTreeMap::new();
         let mut ambiguous = BTreeSet::new();

@@ -1,7 +1,8 @@
-//! The steps of a session. The compiler checks them, and their nodes are connected with those of the workspace.
+//! The steps of a session. The compiler checks them, and their nodes are connected with those of
+//! the workspace.
 //!
-//! For the compiler, each table of the catalog is a source whose contract has the same columns and hides the same ones. So the cost of a line does not
-//! depend on the size of the workspace.
+//! For the compiler, each table of the catalog is a source whose contract has the same columns and
+//! hides the same ones. So the cost of a line does not depend on the size of the workspace.
 
 use crate::catalog::{CatalogColumns, CatalogTable, HIDDEN, ReplCatalog, ancestors};
 use crate::error::ReplError;
@@ -98,7 +99,8 @@ impl StepChain {
             .unwrap_or_default()
     }
 
-    /// Makes a step of a `select`, unless it changes nothing and gets no name. Returns a `select` that reads it.
+    /// Makes a step of a `select`, unless it changes nothing and gets no name. Returns a `select`
+    /// that reads it.
     pub(crate) fn close(
         &mut self,
         select: &SelectBuilder,

@@ -1,4 +1,5 @@
-//! The lines of earlier sessions. They are in a file that only the user can read, outside all workspaces. It never has results.
+//! The lines of earlier sessions. They are in a file that only the user can read, outside all
+//! workspaces. It never has results.
 
 use crate::tokens::{join, lex};
 use std::fs::OpenOptions;

@@ -1,8 +1,8 @@
 //! The shell behind `runi repl`, independent of any terminal.
 //!
 //! A [`ReplSession`] evaluates SQL, data-frame operations and [jq]-style paths over the tables of a
-//! [`ReplCatalog`]. Each line is lowered to scenario steps, so the compiler gives it types and privacy
-//! labels before the engine runs it, and a session can be exported as a scenario.
+//! [`ReplCatalog`]. Each line is lowered to scenario steps, so the compiler gives it types and
+//! privacy labels before the engine runs it, and a session can be exported as a scenario.
 //!
 //! [jq]: https://jqlang.org/manual/
 //!

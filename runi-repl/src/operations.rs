@@ -69,7 +69,8 @@ pub(crate) fn plain_keys(tokens: &[Token<'_>]) -> Option<Vec<String>> {
     split(tokens, ",").into_iter().map(column).collect()
 }
 
-/// The items of a list. Each is `name = expression`, `expression as name`, or an expression that gets its name from its words.
+/// The items of a list. Each is `name = expression`, `expression as name`, or an expression that
+/// gets its name from its words.
 fn items(scope: &PathScope, tokens: &[Token<'_>]) -> Result<Vec<ResultColumn>, ReplError> {
     let item = |tokens: &[Token<'_>]| {
         let (name, value) = match tokens {
@@ -280,7 +281,8 @@ impl StepChain {
                         .join(", "),
                     names,
                 );
-                // A name could also be that of an input column, but a position is always that of a key.
+                // A name could also be that of an input column, but a position is always that of a
+                // key.
                 let key = |(key, at): (&ResultColumn, usize)| {
                     if key.is_column() {
                         key.sql.clone()

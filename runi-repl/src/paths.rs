@@ -1,4 +1,5 @@
-//! Lowers jq-style paths, such as `.order.items[0].sku`, to SQL over structs, lists, maps and `json`.
+//! Lowers jq-style paths, such as `.order.items[0].sku`, to SQL over structs, lists, maps and
+//! `json`.
 
 use crate::catalog::CatalogColumns;
 use crate::chain::StepChain;
@@ -240,7 +241,8 @@ impl PathScope {
     }
 }
 
-/// A `json` value in an expression. It gets the type of the number or the boolean on the other side of its operator, and is a text otherwise.
+/// A `json` value in an expression. It gets the type of the number or the boolean on the other side
+/// of its operator, and is a text otherwise.
 fn scalar(value: &PathValue, tokens: &[Token<'_>], start: usize, end: usize) -> String {
     match compared_type(tokens.iter().skip(end))
         .or_else(|| compared_type(tokens.iter().take(start).rev()))
@@ -398,7 +400,8 @@ impl StepChain {
             ("keys", _) => format!("map_keys({sql})"),
             (_, DataType::Json) => format!(
                 "case json_type({sql}) when 'ARRAY' then cast(json_array_length({sql}) as int64) \
-                 when 'OBJECT' then cast(array_length(json_keys({sql})) as int64) when 'VARCHAR' then length({}) end",
+                 when 'OBJECT' then cast(array_length(json_keys({sql})) as int64) when 'VARCHAR' \
+                 then length({}) end",
                 value.text
             ),
             (_, DataType::List(_)) => format!("array_length({sql})"),

@@ -9,7 +9,8 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 const NARROWEST: usize = 12;
 const GAP: &str = "  ";
 
-/// Escapes everything that could move the cursor, send a command to the terminal, or reorder the text around it.
+/// Escapes everything that could move the cursor, send a command to the terminal, or reorder the
+/// text around it.
 #[must_use]
 pub fn harmless(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
@@ -60,8 +61,8 @@ fn cell(value: Option<&String>, ty: Option<&DataType>) -> String {
     }
 }
 
-/// A table with the names and the types of its columns. If it is wider than `width`, long cells are cut, and the last columns are left out.
-/// Also returns the number of these columns.
+/// A table with the names and the types of its columns. If it is wider than `width`, long cells are
+/// cut, and the last columns are left out. Also returns the number of these columns.
 #[must_use]
 pub fn table(rows: &PreviewRows, width: Option<usize>) -> (Vec<String>, usize) {
     let mut columns: Vec<Vec<String>> = Vec::new();

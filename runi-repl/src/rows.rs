@@ -61,7 +61,8 @@ pub(crate) struct FetchedRows {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StopCondition<'a> {
     pub flag: &'a AtomicBool,
-    /// Only for previews. They also wait for the end of their run, so that stopped runs do not pile up.
+    /// Only for previews. They also wait for the end of their run, so that stopped runs do not pile
+    /// up.
     pub deadline: Option<Instant>,
 }
 
@@ -227,7 +228,8 @@ impl StagedOutput<()> for RowCollector {
         }
     }
 
-    /// Only a run without errors gets here. Nothing has to be published, so it ends before it writes a journal.
+    /// Only a run without errors gets here. Nothing has to be published, so it ends before it
+    /// writes a journal.
     fn prepare(&mut self, _: &BatchIdentity) -> Result<(), StorageError> {
         self.found().is_done = true;
         Err(StorageError::Interrupted)

@@ -1,7 +1,7 @@
 //! A `select` that grows with each operation.
 //!
-//! Operations share one `select` as long as its meaning stays the same. This matters for `sort | take`, because rows have no order between two
-//! steps.
+//! Operations share one `select` as long as its meaning stays the same. This matters for
+//! `sort | take`, because rows have no order between two steps.
 
 use runi_model::sql::readable_name;
 

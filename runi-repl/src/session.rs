@@ -1,4 +1,5 @@
-//! The state of a shell: its named results and its current table. A line with an error changes nothing.
+//! The state of a shell: its named results and its current table. A line with an error changes
+//! nothing.
 
 use crate::catalog::{CatalogColumns, ReplCatalog};
 use crate::chain::{ChainPlan, StepChain};
@@ -102,7 +103,8 @@ pub(crate) fn is_sql(tokens: &[Token<'_>]) -> bool {
 }
 
 impl ReplSession {
-    /// It shows up to `limit` rows for each line. A line with a name shows its rows only if the session `is_interactive`.
+    /// It shows up to `limit` rows for each line. A line with a name shows its rows only if the
+    /// session `is_interactive`.
     #[must_use]
     pub fn new(catalog: ReplCatalog, limit: usize, is_interactive: bool) -> Self {
         let chain = StepChain {
@@ -162,7 +164,8 @@ impl ReplSession {
         Ok(reply)
     }
 
-    /// The first rows of a line that is being typed, if they are cheap: it reads only local files, and does not take long.
+    /// The first rows of a line that is being typed, if they are cheap: it reads only local files,
+    /// and does not take long.
     #[must_use]
     pub fn preview(&self, line: &str, limit: usize, stop: &AtomicBool) -> Option<PreviewRows> {
         let tokens = tokens::checked(line)
@@ -183,8 +186,9 @@ impl ReplSession {
             .map(|(rows, _)| rows)
     }
 
-    /// Whether a line may contain a sensitive value, because it has a literal and names a sensitive column. A line that `has_failed` can
-    /// have a misspelled column, or a value without its quotes, so any sensitive column in the session is enough.
+    /// Whether a line may contain a sensitive value, because it has a literal and names a sensitive
+    /// column. A line that `has_failed` can have a misspelled column, or a value without its
+    /// quotes, so any sensitive column in the session is enough.
     #[must_use]
     pub fn is_private(&self, line: &str, has_failed: bool) -> bool {
         let of_tables = self
@@ -383,7 +387,8 @@ impl ReplSession {
         }
 
         for pair in tokens.windows(2) {
-            // The compiler only knows the tables that the line names, so it could not suggest another one.
+            // The compiler only knows the tables that the line names, so it could not suggest
+            // another one.
             if let [word, name] = pair
                 && word.is("from")
                 && steps.is_empty()
@@ -393,7 +398,8 @@ impl ReplSession {
                     .count()
                     == 1
             {
-                let help = "name a file when you start the shell, as in `runi repl trades.csv`; `:tables` lists the tables";
+                let help = "name a file when you start the shell, as in `runi repl trades.csv`; \
+                     `:tables` lists the tables";
                 let name = name.name().ok_or_else(|| {
                     ReplError::new("`from` needs the name of a table")
                         .at(name.text)

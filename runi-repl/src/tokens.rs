@@ -82,7 +82,8 @@ pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// The tokens of a line that can become SQL. They contain no line break, so they cannot add a tag to the scenario.
+/// The tokens of a line that can become SQL. They contain no line break, so they cannot add a tag
+/// to the scenario.
 pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, ReplError> {
     let mut tokens = lex(line);
     tokens.pop_if(|last| last.is(";"));
@@ -119,7 +120,8 @@ pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, ReplError> {
     }
 }
 
-/// Whether a text can run. It goes on in the next line if a bracket is open, or if it ends with `|` or a comma.
+/// Whether a text can run. It goes on in the next line if a bracket is open, or if it ends with `|`
+/// or a comma.
 #[must_use]
 pub fn is_complete(text: &str) -> bool {
     let tokens = lex(text);
@@ -151,7 +153,8 @@ pub(crate) fn split<'a, 'l>(tokens: &'a [Token<'l>], separator: &str) -> Vec<&'a
     .collect()
 }
 
-/// The tokens on one line. `write` gives the text of the token at a position, and how many tokens this text replaces.
+/// The tokens on one line. `write` gives the text of the token at a position, and how many tokens
+/// this text replaces.
 pub(crate) fn join(
     tokens: &[Token<'_>],
     mut write: impl FnMut(usize) -> Result<Option<(String, usize)>, ReplError>,

@@ -30,7 +30,8 @@ pub enum ArtifactError {
     AlreadyPublished { name: String, version: String },
     /// A possible rollback attack: the registry offers an older version than before.
     #[error(
-        "`{reference}` has only {found}, but {known} was pulled before; to go back, name it: `{name}`"
+        "`{reference}` has only {found}, but {known} was pulled before; to go back, name it: \
+         `{name}`"
     )]
     Older {
         reference: String,
@@ -117,7 +118,8 @@ pub enum VerifyError {
     #[error("the signed statement contradicts the artifact")]
     ContradictoryProvenance,
     #[error(
-        "it contains files that were not committed, and `[policy]` does not have `allow_uncommitted = true`"
+        "it contains files that were not committed, and `[policy]` does not have \
+         `allow_uncommitted = true`"
     )]
     UncommittedFiles,
     #[error(
@@ -129,7 +131,8 @@ pub enum VerifyError {
     #[error("{} failed: {}", .0.len(), .0.join(", "))]
     FailedTests(Vec<String>),
     #[error(
-        "no trusted key has signed what has changed since an earlier version; use `runi artifact sign --against`"
+        "no trusted key has signed what has changed since an earlier version; use \
+         `runi artifact sign --against`"
     )]
     MissingChanges,
     #[error("a change since {since} is denied")]

@@ -89,7 +89,8 @@ impl FromStr for ArtifactLocation {
             || repository.contains("..")
         {
             return Err(
-                "an address has a host and a repository in lower case, such as `oci://ghcr.io/acme`",
+                "an address has a host and a repository in lower case, such as \
+                 `oci://ghcr.io/acme`",
             );
         }
 

@@ -61,8 +61,9 @@ pub(crate) fn missing(pipelines: &[Pipeline], commit: Option<&SourceCommit>) -> 
                         .unwrap_or("jsonl")
                 );
                 missing.insert(format!(
-                    "a golden of `{scenario}` reads `{path}`, which stays out of the artifact because it is not a committed file; \
-                     write rows for the test to `{file}`, and add `{name}=\"{file}\"` to `@golden`"
+                    "a golden of `{scenario}` reads `{path}`, which stays out of the artifact \
+                     because it is not a committed file; write rows for the test to `{file}`, \
+                     and add `{name}=\"{file}\"` to `@golden`"
                 ));
             }
         }

@@ -1,8 +1,8 @@
 //! Copies the values of a batch if most of its memory is unused.
 //!
-//! Texts keep the whole buffer of their source in memory, and the columns of a spooled batch share one buffer. DataFusion operators count
-//! these buffers, even if they need only one narrow column. Without the copy, they would spill to disk or fail although most of their
-//! memory is free.
+//! Texts keep the whole buffer of their source in memory, and the columns of a spooled batch share
+//! one buffer. DataFusion operators count these buffers, even if they need only one narrow column.
+//! Without the copy, they would spill to disk or fail although most of their memory is free.
 
 use arrow::array::{Array, ArrayRef, AsArray, MutableArrayData, RecordBatch, make_array};
 use arrow::datatypes::DataType;

@@ -1,7 +1,7 @@
 //! Implements [`SqlEngine`] with DataFusion.
 //!
-//! There are no catalogs: SQL can only use the supported functions and the given schemas. Results are cached, because a check asks for the
-//! same SQL at every use of a reusable step.
+//! There are no catalogs: SQL can only use the supported functions and the given schemas. Results
+//! are cached, because a check asks for the same SQL at every use of a reusable step.
 
 use crate::analysis::canonical::{canonical_expr, canonical_query, canonical_rows};
 use crate::check::assertion::type_assertion;
@@ -64,7 +64,8 @@ impl DataFusionEngine {
         &SHARED
     }
 
-    /// The names of the functions that SQL can call, sorted, each with an example of a call if it has one.
+    /// The names of the functions that SQL can call, sorted, each with an example of a call if it
+    /// has one.
     #[must_use]
     pub fn function_usages(&self) -> BTreeMap<String, Option<String>> {
         let FunctionCatalog {
@@ -84,7 +85,8 @@ impl DataFusionEngine {
             .collect()
     }
 
-    /// Calls `work` with the tokens of the SQL, and with an engine that knows the functions of plugins among its bindings.
+    /// Calls `work` with the tokens of the SQL, and with an engine that knows the functions of
+    /// plugins among its bindings.
     pub(crate) fn with_text<T>(
         &self,
         sql: &str,
@@ -343,7 +345,8 @@ impl SqlEngine for DataFusionEngine {
         bindings: &SqlBindings,
     ) -> Option<CanonicalSql> {
         let open = views.iter().map(|(name, schema)| {
-            // Because of this additional column, the normal form of `*` differs from that of a list of all current columns.
+            // Because of this additional column, the normal form of `*` differs from that of a list
+            // of all current columns.
             let mut open = schema.clone();
             open.columns.push(Column {
                 name: future_columns(name),

@@ -11,8 +11,8 @@ pub enum QueryError {
     Query { stage: String, message: String },
 
     #[error(
-        "step `{stage}` needs more memory than this run may use: {details}; increase `--memory`, or reduce the number of parallel workers \
-         with `--workers`"
+        "step `{stage}` needs more memory than this run may use: {details}; increase `--memory`, \
+         or reduce the number of parallel workers with `--workers`"
     )]
     OutOfMemory {
         stage: String,

@@ -16,7 +16,8 @@ use std::ops::Range;
 /// The existing names, for "did you mean".
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct KnownNames<'a> {
-    /// The columns of a row expression. Empty for queries, because DataFusion's error contains the list.
+    /// The columns of a row expression. Empty for queries, because DataFusion's error contains the
+    /// list.
     pub(crate) columns: &'a [String],
     pub(crate) views: &'a [String],
 }
@@ -245,7 +246,8 @@ fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_
             "use `and`, or `array_has_any(…, …)` to compare lists",
         ),
         DataFusionError::NotImplemented(message) => not_allowed(clean(message), range, UNSUPPORTED),
-        // DataFusion names these functions without their casts, so two that differ only in a cast have the same name.
+        // DataFusion names these functions without their casts, so two that differ only in a cast
+        // have the same name.
         DataFusionError::Plan(message)
             if message.starts_with("Windows require unique expression names") =>
         {
@@ -274,7 +276,8 @@ fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_
         }
         // A `json` is a struct for DataFusion.
         DataFusionError::Plan(message) if message.contains("not found in struct") => {
-            let help = "name a field that the struct has; for a part of a `json`, write `value -> 'key'` or `value ->> 'key'`";
+            let help = "name a field that the struct has; for a part of a `json`, write \
+                 `value -> 'key'` or `value ->> 'key'`";
             SqlError {
                 kind: SqlErrorKind::Type,
                 message: clean(message),
@@ -399,7 +402,8 @@ fn schema_error(
 
 /// The error for a column that is neither grouped nor aggregated.
 fn ungrouped(message: &str, range: Option<Range<usize>>, text: &SqlText<'_>) -> SqlError {
-    // The message is `… column "c.id" must appear in the GROUP BY clause …`. For `having`, it contains the whole condition instead.
+    // The message is `… column "c.id" must appear in the GROUP BY clause …`. For `having`, it
+    // contains the whole condition instead.
     let column = message
         .split("column \"")
         .nth(1)
@@ -567,7 +571,8 @@ pub(crate) fn lower_first(message: &str) -> String {
     }
 }
 
-/// Arrow's type names and the corresponding names in Runi. Longer names come first, because they contain shorter ones.
+/// Arrow's type names and the corresponding names in Runi. Longer names come first, because they
+/// contain shorter ones.
 const TYPE_NAMES: &[(&str, &str)] = &[
     ("Struct(\"runi.json\": Utf8View)", "json"),
     ("Utf8View", "string"),

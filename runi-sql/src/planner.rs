@@ -1,5 +1,5 @@
-//! DataFusion's planner and optimizer, without a session. They can access the supported functions and the given views. There are no
-//! catalogs, so SQL cannot read files.
+//! DataFusion's planner and optimizer, without a session. They can access the supported functions
+//! and the given views. There are no catalogs, so SQL cannot read files.
 
 use crate::engine::DataFusionEngine;
 use crate::functions::registry::FunctionCatalog;
@@ -39,7 +39,8 @@ impl<'a> SqlContext<'a> {
         Self { engine, views }
     }
 
-    /// Returns a planner that keeps the case of names, records source positions, and reads `0.05` as an exact decimal.
+    /// Returns a planner that keeps the case of names, records source positions, and reads `0.05`
+    /// as an exact decimal.
     pub(crate) fn planner(&self) -> SqlToRel<'_, Self> {
         let options = ParserOptions::new()
             .with_enable_ident_normalization(false)
@@ -110,7 +111,8 @@ impl ContextProvider for SqlContext<'_> {
     }
 }
 
-/// The default context of the optimizer, and the aggregates. Some rules look them up by name: `distinct on` becomes `first_value`.
+/// The default context of the optimizer, and the aggregates. Some rules look them up by name:
+/// `distinct on` becomes `first_value`.
 struct OptimizerSettings {
     context: OptimizerContext,
     aggregates: MemoryFunctionRegistry,
@@ -134,7 +136,8 @@ impl OptimizerConfig for OptimizerSettings {
     }
 }
 
-/// Computes the schemas of all plans again, after the type of a column has changed, or whether it can be null.
+/// Computes the schemas of all plans again, after the type of a column has changed, or whether it
+/// can be null.
 ///
 /// # Errors
 /// When the inputs of a plan no longer fit.
@@ -151,7 +154,8 @@ pub(crate) fn recompute_schemas(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan.data)
 }
 
-/// Optimizes a plan, so that a check finds the errors that a run would find. The plan must already be analyzed.
+/// Optimizes a plan, so that a check finds the errors that a run would find. The plan must already
+/// be analyzed.
 ///
 /// # Errors
 /// When a rule of the optimizer fails.
@@ -170,7 +174,8 @@ pub(crate) fn optimize(plan: LogicalPlan, functions: &FunctionCatalog) -> Result
     )
 }
 
-/// Calls `visit` with each expression of a plan and the columns that the expression can read. This includes subqueries.
+/// Calls `visit` with each expression of a plan and the columns that the expression can read. This
+/// includes subqueries.
 ///
 /// # Errors
 /// The first error that `visit` returns.
@@ -186,8 +191,8 @@ pub(crate) fn visit_expressions(
     Ok(())
 }
 
-/// Replaces each expression of a plan, bottom up and including subqueries. The columns keep their names. `rewrite` also gets the columns
-/// that the expression can read.
+/// Replaces each expression of a plan, bottom up and including subqueries. The columns keep their
+/// names. `rewrite` also gets the columns that the expression can read.
 ///
 /// # Errors
 /// The first error that `rewrite` returns.

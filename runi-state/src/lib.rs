@@ -51,7 +51,8 @@ impl StateError {
     }
 
     fn link(path: &Path) -> Self {
-        let message = "it is a symbolic link, and Runi does not store its files through links; remove it (to use another disk, mount it here)";
+        let message = "it is a symbolic link, and Runi does not store its files through links; \
+             remove it (to use another disk, mount it here)";
         Self::new(
             path,
             io::Error::new(io::ErrorKind::PermissionDenied, message),

@@ -177,7 +177,11 @@ impl ExportQueue {
             std::mem::take(&mut state.sending) + std::mem::take(&mut state.waiting).len() as u64;
         state.bytes = 0;
         if left > 0 {
-            state.lose(left, "the receiver has not answered in time; `RUNI_TELEMETRY_WAIT` names the seconds to wait");
+            state.lose(
+                left,
+                "the receiver has not answered in time; `RUNI_TELEMETRY_WAIT` names \
+                 the seconds to wait",
+            );
         }
     }
 

@@ -28,7 +28,8 @@ pub struct TestInputs {
     pub root: PathBuf,
     /// Replaces the locations of sources, by name.
     pub locations: BTreeMap<String, DataLocation>,
-    /// The rows that a table has before the run. Its sink then has all rows of the table in [`CapturedRun::sinks`].
+    /// The rows that a table has before the run. Its sink then has all rows of the table in
+    /// [`CapturedRun::sinks`].
     pub(crate) before: Option<InitialRows>,
     /// Removes `root` at the end, if it was made for the test.
     _temporary: Option<TempDir>,
@@ -128,15 +129,18 @@ pub enum CaptureError {
         source: EngineError,
     },
     #[error(
-        "tests read only the workspace, but the source `{source_name}` reads `{path}`; name a file for it: `@golden({source_name}=\"…\", …)`"
+        "tests read only the workspace, but the source `{source_name}` reads `{path}`; name a \
+         file for it: `@golden({source_name}=\"…\", …)`"
     )]
     Outside { source_name: String, path: String },
     #[error(
-        "tests open no databases, but the source `{source_name}` reads one; name a file for it: `@golden({source_name}=\"…\", …)`"
+        "tests open no databases, but the source `{source_name}` reads one; name a file for it: \
+         `@golden({source_name}=\"…\", …)`"
     )]
     Database { source_name: String },
     #[error(
-        "tests have no secrets, but the source `{source_name}` is encrypted; name a file for it: `@golden({source_name}=\"…\", …)`"
+        "tests have no secrets, but the source `{source_name}` is encrypted; name a file for it: \
+         `@golden({source_name}=\"…\", …)`"
     )]
     Encrypted { source_name: String },
     #[error("the output is too large to be compared; use fewer rows")]
@@ -151,8 +155,8 @@ const NO_ROWS: &str = ".runi/no-rows";
 /// Runs `pipeline` with captured sinks. All sources must be in the root of `inputs`:
 /// the workspace may come from an untrusted author, and a test shows the rows that it reads.
 ///
-/// Thresholds, assertions and alerts are removed, because they are meant for real data. Keyed masks use a fixed, public key, so that
-/// goldens are the same on every machine.
+/// Thresholds, assertions and alerts are removed, because they are meant for real data. Keyed masks
+/// use a fixed, public key, so that goldens are the same on every machine.
 ///
 /// # Errors
 /// The run fails, or its output cannot be read.
@@ -249,7 +253,8 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
     })
 }
 
-/// Points the sources at the test's inputs, and rejects those that would read outside the workspace.
+/// Points the sources at the test's inputs, and rejects those that would read outside the
+/// workspace.
 fn redirect_sources(pipeline: &mut Pipeline, inputs: &TestInputs) -> Result<(), CaptureError> {
     let root = inputs.root.as_path();
     for node in &mut pipeline.nodes {

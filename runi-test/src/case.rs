@@ -32,7 +32,8 @@ pub(crate) enum TestExpectation {
 }
 
 impl TestCase {
-    /// Runs `pipeline` on the inputs, and compares its outputs with the expected ones. It is the pipeline of the case, or a variant of it.
+    /// Runs `pipeline` on the inputs, and compares its outputs with the expected ones. It is the
+    /// pipeline of the case, or a variant of it.
     #[must_use]
     pub fn run(&self, pipeline: &Pipeline) -> TestOutcome {
         let captured = || {
@@ -71,8 +72,9 @@ impl TestCase {
         outcome.unwrap_or_else(TestOutcome::from)
     }
 
-    /// As [`Self::run`], but generated rows and the cells that an example omits follow the contracts of the mutant, as they would after an
-    /// edit by hand. `contracts` are those of the workspace.
+    /// As [`Self::run`], but generated rows and the cells that an example omits follow the
+    /// contracts of the mutant, as they would after an edit by hand. `contracts` are those of the
+    /// workspace.
     pub(crate) fn run_mutant(&self, mutant: &Pipeline, contracts: &[ContractEntry]) -> TestOutcome {
         let changed: Vec<&Arc<ContractBinding>> = bindings(mutant)
             .zip(bindings(&self.pipeline))

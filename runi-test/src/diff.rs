@@ -43,7 +43,8 @@ pub struct TableDiff {
     pub extra_columns: Vec<String>,
     /// For each of `extra_columns`, its first values.
     pub samples: Vec<TestRow>,
-    /// Whether the tables share no column. `columns` then has those of both, and each row has only the cells of its own table.
+    /// Whether the tables share no column. `columns` then has those of both, and each row has only
+    /// the cells of its own table.
     pub disjoint: bool,
     /// The compared columns.
     pub columns: Vec<String>,
@@ -60,14 +61,16 @@ pub struct TableDiff {
     pub changed: Vec<ChangedRow>,
     /// Rows at another position, if the order counts.
     pub moved: Vec<MovedRow>,
-    /// The number of expected rows that the output has with the same cells, and that have not moved.
+    /// The number of expected rows that the output has with the same cells, and that have not
+    /// moved.
     pub unchanged: usize,
     /// The columns of the changed cells, the most frequent one first.
     pub by_column: Vec<ChangedColumn>,
     /// Whether the input was generated.
     #[serde(skip)]
     pub(crate) is_synthetic: bool,
-    /// The output that a golden was compared with. An update writes it, because another run could have other rows.
+    /// The output that a golden was compared with. An update writes it, because another run could
+    /// have other rows.
     #[serde(skip)]
     pub(crate) output: Option<TestTable>,
 }
@@ -152,10 +155,12 @@ impl TableDiff {
     }
 }
 
-/// Compares rows in the expected columns. The order of rows and columns does not matter, but the number of equal rows does.
+/// Compares rows in the expected columns. The order of rows and columns does not matter, but the
+/// number of equal rows does.
 ///
-/// Expected text is parsed as the actual column's type, by the same rules as the cells of a source. As `decimal(9, 2)`, `1`, `1.0` and
-/// `1.00` are equal, and `1.999` is invalid. Floats are equal if their first twelve digits are.
+/// Expected text is parsed as the actual column's type, by the same rules as the cells of a source.
+/// As `decimal(9, 2)`, `1`, `1.0` and `1.00` are equal, and `1.999` is invalid. Floats are equal if
+/// their first twelve digits are.
 ///
 /// # Errors
 /// A value cannot be converted to text.
@@ -173,8 +178,8 @@ pub fn compare(
     )
 }
 
-/// As [`compare`], in the columns of `scope`, with the order, the key and the tolerances of `mode`. The key is only used if all of its
-/// columns are compared exactly.
+/// As [`compare`], in the columns of `scope`, with the order, the key and the tolerances of `mode`.
+/// The key is only used if all of its columns are compared exactly.
 pub(crate) fn compare_in_mode(
     expected: &TestTable,
     schema: &SchemaRef,
@@ -331,7 +336,8 @@ fn disjoint(expected: &TestTable, output: &TestTable, diff: TableDiff) -> TableD
     }
 }
 
-/// The columns that both sides have. Adds the columns, and the cells that cannot be read, to `diff`.
+/// The columns that both sides have. Adds the columns, and the cells that cannot be read, to
+/// `diff`.
 fn tables(
     expected: &TestTable,
     schema: &SchemaRef,

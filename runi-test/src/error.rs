@@ -42,7 +42,8 @@ pub enum TestError {
     },
     #[error("{}: `{sink}` has several rows with the key {cells}; correct the scenario or `key=`", REPEATED_KEY.id)]
     DuplicateKey { sink: String, cells: String },
-    #[error("{}: {error}; remove the file or choose another `output=`, and run `runi test --update`", UNREADABLE.id)]
+    #[error("{}: {error}; remove the file or choose another `output=`, and run \
+         `runi test --update`", UNREADABLE.id)]
     UnreadableGolden { error: TableError },
     #[error(
         "`{path}`: the input of a golden must be a .csv, .tsv, .jsonl, .parquet or .arrow file"
@@ -59,7 +60,8 @@ pub enum TestError {
     #[error("the golden compares no column; change `columns=` or `ignore=`")]
     NoComparedColumns,
     #[error(
-        "it reads the real rows of `{name}`, and counts would tell about their sensitive values; give it a file of its own"
+        "it reads the real rows of `{name}`, and counts would tell about their sensitive values; \
+         give it a file of its own"
     )]
     SensitiveInput { name: String },
     #[error("the source `{name}` has no contract")]

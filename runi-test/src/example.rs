@@ -174,7 +174,8 @@ fn argument(name: &str, value: &str, range: TextRange) -> TagArg {
     }
 }
 
-/// The arguments of a step's example, and its inputs: one for each table parameter, or else the rows on which the step works.
+/// The arguments of a step's example, and its inputs: one for each table parameter, or else the
+/// rows on which the step works.
 fn step_inputs(
     step: &StepDef,
     example: &ExamplesBlock,
@@ -309,7 +310,8 @@ pub(crate) fn judge(
     })
 }
 
-/// Columns that an example can expect of a quarantined row in addition to its own, with the quarantine's column for each.
+/// Columns that an example can expect of a quarantined row in addition to its own, with the
+/// quarantine's column for each.
 const REASONS: &[(&str, &str)] = &[
     ("stage", "stage"),
     ("rules", "rules"),
@@ -321,8 +323,8 @@ const REASONS: &[(&str, &str)] = &[
     ("row", "row"),
 ];
 
-/// Converts the quarantine to a table: the original columns of its rows, and those of [`REASONS`], with lists joined by `; `. If a row
-/// has a column with such a name, it takes precedence.
+/// Converts the quarantine to a table: the original columns of its rows, and those of [`REASONS`],
+/// with lists joined by `; `. If a row has a column with such a name, it takes precedence.
 fn quarantine_table(
     batches: &[RecordBatch],
     expected: &TestTable,
@@ -386,8 +388,8 @@ fn to_table(table: &ast::ExampleTable) -> TestTable {
     TestTable::new(table.header.iter().map(|name| &name.value), rows)
 }
 
-/// The step's arguments, and the column that is passed for each column parameter: the one in `with`, or else the one with the
-/// parameter's name, or else the only column.
+/// The step's arguments, and the column that is passed for each column parameter: the one in
+/// `with`, or else the one with the parameter's name, or else the only column.
 fn column_arguments(
     step: &StepDef,
     example: &ExamplesBlock,

@@ -1,7 +1,8 @@
-//! Digests of everything that decides the outcome of a test, to find the tests that a change touches.
+//! Digests of everything that decides the outcome of a test, to find the tests that a change
+//! touches.
 //!
-//! A scenario counts as it is compiled, with its steps and contracts but without positions. So an edit of a comment, or of another scenario
-//! in the same file, touches nothing.
+//! A scenario counts as it is compiled, with its steps and contracts but without positions. So an
+//! edit of a comment, or of another scenario in the same file, touches nothing.
 
 use crate::example::table_parameters;
 use crate::properties::DeclaredIntent;
@@ -24,7 +25,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The maximum number of files and directories that one source reads.
 const MAX_ENTRIES: usize = 10_000;
-/// A file that is younger may change again and keep its time, because file systems have coarse clocks.
+/// A file that is younger may change again and keep its time, because file systems have coarse
+/// clocks.
 const SETTLED: Duration = Duration::from_millis(50);
 
 /// Two tests with the same fingerprint have the same outcome.
@@ -32,7 +34,8 @@ const SETTLED: Duration = Duration::from_millis(50);
 pub struct TestFingerprint([u8; 32]);
 
 impl TestFingerprint {
-    /// That of a clause or a rule: the words of its lines, and the name of the step or the contract that has it.
+    /// That of a clause or a rule: the words of its lines, and the name of the step or the contract
+    /// that has it.
     pub(crate) fn of_part(owner: &str, text: &str, bytes: &Range<usize>) -> Self {
         let start = text
             .get(..bytes.start)
@@ -70,7 +73,8 @@ impl TestFingerprint {
         ))
     }
 
-    /// That of the sizes and times of what [`SuiteTest::data`] names. It is much cheaper than reading the files. `None` if it is in doubt.
+    /// That of the sizes and times of what [`SuiteTest::data`] names. It is much cheaper than
+    /// reading the files. `None` if it is in doubt.
     #[must_use]
     pub fn of_times(workspace: &Workspace, path: &str) -> Option<Self> {
         let settled = SystemTime::now()
@@ -102,7 +106,8 @@ impl SuiteTest<'_> {
 }
 
 impl TestSuite<'_> {
-    /// The fingerprint of each test. `None` if it is in doubt. Data is read from the files of the workspace, which may be those of a commit.
+    /// The fingerprint of each test. `None` if it is in doubt. Data is read from the files of the
+    /// workspace, which may be those of a commit.
     #[must_use]
     pub fn fingerprints(&self, tests: &[SuiteTest<'_>]) -> Vec<Option<TestFingerprint>> {
         let settings = self.workspace.text(MANIFEST);
@@ -132,8 +137,8 @@ impl TestSuite<'_> {
                 TestDefinition::Synthetic(pipeline, synthetic) => {
                     json!([scenario(pipeline)?, generated(pipeline, synthetic)])
                 }
-                // Their rows depend only on the settings and on the scenario, which has the contracts of its sources. They follow no
-                // reference to another contract.
+                // Their rows depend only on the settings and on the scenario, which has the
+                // contracts of its sources. They follow no reference to another contract.
                 TestDefinition::Properties(pipeline, settings) => {
                     json!([
                         scenario(pipeline)?,
@@ -201,7 +206,8 @@ impl TestSuite<'_> {
     /// The digest of the content of a file or a directory.
     fn data(&self, path: &str) -> Option<String> {
         let tree = self.workspace.tree().as_ref();
-        // A large file or a link is known by its size and its time. A commit has no times, so there it counts as changed.
+        // A large file or a link is known by its size and its time. A commit has no times, so there
+        // it counts as changed.
         let content = |path: &str, stat: FileStat| {
             Some(tree.read(path).map_or_else(
                 |_| format!("{stat:?}"),
@@ -212,7 +218,8 @@ impl TestSuite<'_> {
     }
 }
 
-/// The file or the directory in the workspace that a path reads. For a glob, it is the directory in which it begins.
+/// The file or the directory in the workspace that a path reads. For a glob, it is the directory in
+/// which it begins.
 fn start_of(workspace: &Workspace, path: &str) -> Option<String> {
     let inside = workspace
         .root()
@@ -288,7 +295,8 @@ fn digest(
         let Some(path) = open.pop() else {
             return Some(hasher.finalize());
         };
-        // A missing file, a dangling link and a link in a commit all look the same, so nothing can be said about them.
+        // A missing file, a dangling link and a link in a commit all look the same, so nothing can
+        // be said about them.
         let stat = if path.is_empty() {
             None
         } else {

@@ -95,7 +95,8 @@ pub(crate) fn judge(
     }
 
     let (expected, lines, problem) = read_expected(golden, root, &batches[0])?;
-    // The first columns of the quarantine are the same in most rows, so they do not tell the reader which row has changed.
+    // The first columns of the quarantine are the same in most rows, so they do not tell the reader
+    // which row has changed.
     let row_identity = ["stage", "row"].map(str::to_owned);
     if key.is_empty()
         && captured.quarantines.contains(&golden.sink)
@@ -240,7 +241,8 @@ fn other_schema(
     ))
 }
 
-/// The line of the header. In JSON, that of the first row with a value in the column, or else that of the first row.
+/// The line of the header. In JSON, that of the first row with a value in the column, or else that
+/// of the first row.
 fn line_of_column(table: &TestTable, lines: &[usize], path: &str, name: &str) -> Option<usize> {
     let row = table
         .position(name)
@@ -268,7 +270,8 @@ pub(crate) fn key_of(sink: &SinkNode) -> Vec<String> {
         .to_vec()
 }
 
-/// The index of the first row whose key an earlier row has, and this key as text. `schema` has the types.
+/// The index of the first row whose key an earlier row has, and this key as text. `schema` has the
+/// types.
 fn repeated_key(
     table: &TestTable,
     schema: &SchemaRef,
@@ -292,7 +295,8 @@ fn repeated_key(
         .map(|at| (at, row_text(key.iter().zip(&keys[at])))))
 }
 
-/// Whether a file starts as UTF-8 does. UTF-16 has zero bytes, ISO-2022 has escapes, and `0xFF` stands for invalid bytes.
+/// Whether a file starts as UTF-8 does. UTF-16 has zero bytes, ISO-2022 has escapes, and `0xFF`
+/// stands for invalid bytes.
 fn is_utf8(file: &Path) -> bool {
     file.is_file()
         && detect_text(file).is_ok_and(|text| {
@@ -304,7 +308,8 @@ fn is_utf8(file: &Path) -> bool {
         })
 }
 
-/// How the input of a golden is read: by its extension. A file in the format of the source is read with its settings.
+/// How the input of a golden is read: by its extension. A file in the format of the source is read
+/// with its settings.
 fn location(path: &str, declared: Option<&DataLocation>) -> Result<DataLocation, TestError> {
     // The name of a file does not tell that it has fixed widths, or the format of a plugin.
     if let Some(declared) = declared.filter(|declared| {

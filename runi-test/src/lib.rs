@@ -1,8 +1,8 @@
 //! Runs the tests of a workspace: `Examples:` tables (unit tests), goldens (snapshot tests) and
 //! property tests on synthetic data.
 //!
-//! [`suite::TestSuite`] finds the tests. Each runs the real pipeline, except that its sources read the
-//! test's rows, its sinks are captured, and it writes no run log and sends no alerts.
+//! [`suite::TestSuite`] finds the tests. Each runs the real pipeline, except that its sources read
+//! the test's rows, its sinks are captured, and it writes no run log and sends no alerts.
 //!
 //! # Example
 //!

@@ -1,4 +1,5 @@
-//! Limits the time and the output of tests, because a workspace may come from an untrusted author: a few bytes can describe endless rows.
+//! Limits the time and the output of tests, because a workspace may come from an untrusted author:
+//! a few bytes can describe endless rows.
 
 use crate::capture::CaptureError;
 use arrow::array::RecordBatch;
@@ -16,7 +17,8 @@ use std::time::{Duration, Instant};
 
 /// The maximum time of a run.
 const MAX_TIME: Duration = Duration::from_secs(60);
-/// The maximum size of the outputs in bytes, both as compressed files and in memory. No golden can be as large.
+/// The maximum size of the outputs in bytes, both as compressed files and in memory. No golden can
+/// be as large.
 const MAX_BYTES: usize = 64 << 20;
 /// The maximum number of values in an output.
 const MAX_VALUES: usize = 4_000_000;

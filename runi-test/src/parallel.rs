@@ -9,7 +9,8 @@ const STACK_SIZE: usize = 64 << 20;
 /// Each run has threads and memory of its own.
 const MAX_THREADS: usize = 16;
 
-/// The results of `work`, in the order of the jobs. The calling thread creates each job when another thread is ready for it.
+/// The results of `work`, in the order of the jobs. The calling thread creates each job when
+/// another thread is ready for it.
 ///
 /// Rayon's threads cannot do this: a run waits for work that it gives to them.
 pub(crate) fn map<J: Send, R: Send>(

@@ -11,7 +11,8 @@ pub struct TestPartition {
 }
 
 impl TestPartition {
-    /// Whether the thing with this name is in this part. This depends only on the name, so new tests do not move others.
+    /// Whether the thing with this name is in this part. This depends only on the name, so new
+    /// tests do not move others.
     #[must_use]
     pub fn has(self, name: &str) -> bool {
         let [a, b, c, d, ..] = *blake3::hash(name.as_bytes()).as_bytes();

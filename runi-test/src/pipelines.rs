@@ -127,8 +127,8 @@ pub(crate) fn readers<'p>(
         .map(|(node, _)| node)
 }
 
-/// The file and the text of the reusable step that the compiler has chosen: that of the named domain, or of the scenario's file `path`,
-/// or of the scenario's domain.
+/// The file and the text of the reusable step that the compiler has chosen: that of the named
+/// domain, or of the scenario's file `path`, or of the scenario's domain.
 pub(crate) fn definition(
     lookup: &dyn WorkspaceLookup,
     path: &str,

@@ -42,7 +42,8 @@ pub enum TestOutcome {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         quarantined: Vec<QuarantinedRow>,
     },
-    /// All properties of a scenario hold, or the test of `@synthetic` passes. The notes say what was accepted or not checked.
+    /// All properties of a scenario hold, or the test of `@synthetic` passes. The notes say what
+    /// was accepted or not checked.
     #[serde(rename = "passed")]
     Held {
         notes: Vec<String>,
@@ -146,7 +147,8 @@ fn write_findings(out: &mut String, findings: &[PropertyFinding], notes: &[Strin
         .for_each(|note| line(out, format_args!("         note: {note}")));
 }
 
-/// A golden is an earlier output, so its cells change from old to new. An example is what its author expects.
+/// A golden is an earlier output, so its cells change from old to new. An example is what its
+/// author expects.
 fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, shown: usize) {
     if let Some(problem) = &diff.problem {
         line(
@@ -413,7 +415,8 @@ fn write_quarantined(out: &mut String, rows: &[QuarantinedRow]) {
     }
 }
 
-/// Writes one line. A line break in the data would otherwise begin a line of its own, which CI systems may read as a command.
+/// Writes one line. A line break in the data would otherwise begin a line of its own, which CI
+/// systems may read as a command.
 fn line(out: &mut String, text: fmt::Arguments<'_>) {
     out.extend([
         text.to_string()

@@ -20,7 +20,8 @@ pub(crate) fn compile_rules(
     Ok((schema, rules))
 }
 
-/// A contract in which the fields of the `@key` are required by a rule of their own, as they are for the engine.
+/// A contract in which the fields of the `@key` are required by a rule of their own, as they are
+/// for the engine.
 pub(crate) fn explicit(contract: &Contract) -> Contract {
     let mut contract = contract.clone();
     for field in &mut contract.fields {

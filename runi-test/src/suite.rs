@@ -36,7 +36,8 @@ struct SelectedSlugs {
 }
 
 impl TestSelection {
-    /// Selects the tests of steps with these names (or slugs), and of scenarios that match them as selectors. Without names, selects all.
+    /// Selects the tests of steps with these names (or slugs), and of scenarios that match them as
+    /// selectors. Without names, selects all.
     ///
     /// # Errors
     /// A name matches neither a step nor a scenario.

@@ -1,4 +1,5 @@
-//! `@synthetic`: generates the rows of all sources of a scenario, and expects that each violating row is quarantined by exactly its rule.
+//! `@synthetic`: generates the rows of all sources of a scenario, and expects that each violating
+//! row is quarantined by exactly its rule.
 
 use crate::capture::{CapturedRun, INVALID, TestInputs};
 use crate::diff::compare;
@@ -26,12 +27,13 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The maximum size of the rows of a source in bytes, because a workspace may come from an untrusted author.
+/// The maximum size of the rows of a source in bytes, because a workspace may come from an
+/// untrusted author.
 const MAX_BYTES: usize = 256 << 20;
 const WRITE: &str = "cannot write synthetic rows";
 /// For a run that fails. Nobody has written its rows, so nobody knows what is in them.
-pub(crate) const HELP: &str = "synthetic rows have the most extreme values that the contracts allow; \
-    if real rows cannot have them, give the field a `@range` or a `@rule`";
+pub(crate) const HELP: &str = "synthetic rows have the most extreme values that the contracts \
+     allow; if real rows cannot have them, give the field a `@range` or a `@rule`";
 
 /// For each source, the rows that its contract must quarantine.
 pub(crate) type ExpectedRejections = Vec<(String, Vec<SyntheticViolation>)>;
@@ -67,7 +69,8 @@ pub(crate) fn generate(
         .collect();
     let mut inputs = TestInputs::temporary()?;
 
-    // A source whose key has few values gets fewer rows. References must not lead beyond them, so all sources are then written again.
+    // A source whose key has few values gets fewer rows. References must not lead beyond them, so
+    // all sources are then written again.
     loop {
         let (before, mut rejected) = (options.rows_of.clone(), ExpectedRejections::new());
         for (at, (name, contract)) in sources(pipeline).enumerate() {
@@ -120,7 +123,8 @@ fn locate_error(error: SynthError, workspace: &Workspace) -> TestError {
     }
 }
 
-/// Returns the number of valid rows, which is at most that in [`SynthOptions::rows_of`], and the rows after them that break a rule.
+/// Returns the number of valid rows, which is at most that in [`SynthOptions::rows_of`], and the
+/// rows after them that break a rule.
 fn write(
     contract: &Contract,
     contracts: &[ContractEntry],
@@ -212,7 +216,8 @@ fn write(
     Ok((valid, expected))
 }
 
-/// The name of each rule that a row can break, and whether this sets the row aside. Other rules only warn, or end the run.
+/// The name of each rule that a row can break, and whether this sets the row aside. Other rules
+/// only warn, or end the run.
 fn quarantining_rules(
     contract: &Contract,
     options: &SynthOptions,
@@ -242,7 +247,8 @@ fn lacks_values(error: &SynthError) -> bool {
     matches!(error, SynthError::Contract(problem) if problem.code == TOO_FEW_VALUES.id)
 }
 
-/// The greatest number of rows for which the keys of a contract have values, and at least 1. Those of `options` are too many.
+/// The greatest number of rows for which the keys of a contract have values, and at least 1. Those
+/// of `options` are too many.
 fn most_rows(
     name: &str,
     contracts: &[ContractEntry],
@@ -267,7 +273,8 @@ fn most_rows(
     Ok(enough)
 }
 
-/// Compares the rows that the sources have set aside with the expected ones. Steps and sinks may set further rows aside.
+/// Compares the rows that the sources have set aside with the expected ones. Steps and sinks may
+/// set further rows aside.
 pub(crate) fn judge(
     rejected: &ExpectedRejections,
     captured: &CapturedRun,
@@ -328,7 +335,8 @@ pub(crate) fn judge(
     })
 }
 
-/// A note if a stage has set all rows aside, or is a sink without rows. The test passes, because real rows may get further.
+/// A note if a stage has set all rows aside, or is a sink without rows. The test passes, because
+/// real rows may get further.
 fn dead_end(stage: &StageRecord, captured: &CapturedRun) -> Option<String> {
     if stage.rows_in == 0 {
         let sink = stage
@@ -362,7 +370,8 @@ pub(crate) fn is_planned(rejected: &ExpectedRejections, row: &QuarantinedRow) ->
     })
 }
 
-/// Everything that decides the rows: the tag, the contracts that references lead to, and the references that lead to any of them.
+/// Everything that decides the rows: the tag, the contracts that references lead to, and the
+/// references that lead to any of them.
 pub(crate) fn ingredients(
     pipeline: &Pipeline,
     synthetic: &SyntheticNode,

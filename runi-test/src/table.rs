@@ -18,7 +18,8 @@ const FORMATS: &str = "a golden must be a .csv, .json or .jsonl file";
 /// The maximum size of a golden.
 const MAX_BYTES: usize = 16 << 20;
 
-/// Null in the CSV files that tests write for their sources. With an empty cell, a row of one null would be an empty line.
+/// Null in the CSV files that tests write for their sources. With an empty cell, a row of one null
+/// would be an empty line.
 const INPUT_NULL: &str = "\\N";
 
 /// `None` is null.
@@ -29,9 +30,11 @@ pub struct TestTable {
     pub columns: Vec<String>,
     /// Rows, each as long as `columns`.
     pub rows: Vec<TestRow>,
-    /// Columns that are written to JSON without quotes: booleans, numbers except decimals, lists, structs and maps.
+    /// Columns that are written to JSON without quotes: booleans, numbers except decimals, lists,
+    /// structs and maps.
     pub unquoted: BTreeSet<String>,
-    /// Columns with `json` in their type. Their texts are written unchanged, so that numbers keep all digits.
+    /// Columns with `json` in their type. Their texts are written unchanged, so that numbers keep
+    /// all digits.
     pub verbatim: BTreeSet<String>,
 }
 
@@ -42,7 +45,8 @@ pub enum TableError {
     Missing,
     #[error("`{path}`: {FORMATS}")]
     Format { path: String },
-    #[error("{}: `{path}` would have {bytes} bytes, but a golden can have at most {}; use a smaller `input=`, or `columns=`", UNREADABLE.id, MAX_BYTES)]
+    #[error("{}: `{path}` would have {bytes} bytes, but a golden can have at most {}; use a \
+         smaller `input=`, or `columns=`", UNREADABLE.id, MAX_BYTES)]
     TooLarge { path: String, bytes: usize },
     #[error("cannot {action} `{path}`: {source}")]
     Io {
@@ -104,9 +108,10 @@ impl TestTable {
             .collect()
     }
 
-    /// Reads a golden: `.csv` (with a header; empty cells are null), `.jsonl`, or `.json` (an array of objects, or one object per line).
-    /// `path` is relative to the workspace. Also returns the line on which each row starts. An empty file has no columns.
-    /// `schema` tells which columns have the type `json`.
+    /// Reads a golden: `.csv` (with a header; empty cells are null), `.jsonl`, or `.json` (an array
+    /// of objects, or one object per line). `path` is relative to the workspace. Also returns the
+    /// line on which each row starts. An empty file has no columns. `schema` tells which columns
+    /// have the type `json`.
     ///
     /// # Errors
     /// The file cannot be read, or is invalid.
@@ -411,7 +416,8 @@ pub(crate) fn texts(column: &ArrayRef) -> Result<TestRow, TestError> {
     })
 }
 
-/// The line on which each item of a JSON array starts, or each line of JSON lines that is not empty.
+/// The line on which each item of a JSON array starts, or each line of JSON lines that is not
+/// empty.
 fn json_lines_of_rows(text: &str) -> Vec<usize> {
     if !text.trim_start().starts_with('[') {
         return text

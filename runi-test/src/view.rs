@@ -28,7 +28,8 @@ const HIDDEN: &str = "***";
 /// The label of the pipelines from [`reader_of`]. A scenario cannot have it.
 const READS_OUTPUT: &str = "reads an output";
 
-/// Returns at most `limit` rows of a source or a step. Sensitive columns contain `***`. Nothing is published or recorded.
+/// Returns at most `limit` rows of a source or a step. Sensitive columns contain `***`. Nothing is
+/// published or recorded.
 ///
 /// # Errors
 /// The run fails, or the rows are too large.
@@ -44,7 +45,8 @@ pub fn rows(
         .map_err(|message| EngineError::context("cannot show the rows")(message).into())
 }
 
-/// As [`rows`], but writes an Arrow IPC file of any size. It is not compressed, so that a reader can map it into memory.
+/// As [`rows`], but writes an Arrow IPC file of any size. It is not compressed, so that a reader
+/// can map it into memory.
 ///
 /// # Errors
 /// The run fails, or `out` cannot be written.
@@ -57,7 +59,8 @@ pub fn write_arrow(
 ) -> Result<(), EngineError> {
     let (directory, path) = write(pipeline, node, limit, options)?;
     let file = File::open(&path).map_err(EngineError::io("read", &path))?;
-    // The copy can wait for its reader. If the process is killed then, the rows must not stay on the disk.
+    // The copy can wait for its reader. If the process is killed then, the rows must not stay on
+    // the disk.
     drop(directory);
 
     let copy = || {
@@ -87,10 +90,12 @@ pub fn write_arrow(
     }
 }
 
-/// A pipeline whose only node reads what the sink at a position has written. `None` if the sink does not exist.
+/// A pipeline whose only node reads what the sink at a position has written. `None` if the sink
+/// does not exist.
 ///
-/// A column with a mask counts as sensitive, too, because the output may be older than the mask. So does a column that another
-/// scenario labels, because a sink can name any file, such as a source with personal data.
+/// A column with a mask counts as sensitive, too, because the output may be older than the mask. So
+/// does a column that another scenario labels, because a sink can name any file, such as a source
+/// with personal data.
 #[must_use]
 pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Option<Pipeline> {
     let sink = pipeline.sinks.get(at)?;
@@ -213,7 +218,8 @@ fn write(
     Ok((dir, file.path.into()))
 }
 
-/// A pipeline that runs `nodes`, and writes at most `limit` rows of one of them to `location`. Sensitive columns contain `***`.
+/// A pipeline that runs `nodes`, and writes at most `limit` rows of one of them to `location`.
+/// Sensitive columns contain `***`.
 #[must_use]
 pub fn masked(
     pipeline: &Pipeline,

@@ -1,8 +1,10 @@
 //! Sandboxes a process on Linux, in this order:
 //!
 //! 1. It joins its control groups, which limit memory, CPU and the number of threads.
-//! 2. It gets namespaces of its own: users, files, processes, names, and perhaps a network without connections.
-//! 3. It forks. The first process waits for the second one, which is the first that the new namespace of processes has.
+//! 2. It gets namespaces of its own: users, files, processes, names, and perhaps a network without
+//!    connections.
+//! 3. It forks. The first process waits for the second one, which is the first that the new
+//!    namespace of processes has.
 //! 4. It gets a root with only the declared files ([`super::mounts`]).
 //! 5. It gives up all privileges, and most system calls ([`super::filter`]).
 

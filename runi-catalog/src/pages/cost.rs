@@ -97,8 +97,10 @@ pub fn cost(site: &PageContext<'_>, report: &CostReport, by_dataset: bool) -> St
             "From " (report.from) " to " (report.to) ". "
             @if let Some(before) = before.filter(|_| !report.lines.is_empty()) { a href=(link(&before.to_string(), by_dataset)) { "The month before" } }
         }
-        @if report.currency.is_empty() { p { (sentence("The cluster has no prices yet. An administrator sets them with `runi cluster cost set-prices`.")) } }
-        @if report.lines.is_empty() { p { (sentence("Your herds have used nothing in this period, or you cannot `read:cost`.")) } } @else {
+        @if report.currency.is_empty() { p { (sentence("The cluster has no prices yet. An administrator \
+             sets them with `runi cluster cost set-prices`.")) } }
+        @if report.lines.is_empty() { p { (sentence("Your herds have used nothing in this period, or \
+             you cannot `read:cost`.")) } } @else {
             (table("Herds", header("Herd"), herds.iter().map(|(herd, lines)| row(text(herd), lines))))
             h2 { "The most expensive " (kind.to_lowercase()) "s" }
             p { a href=(link(&report.to, !by_dataset)) { "Show " @if by_dataset { "scenarios" } @else { "datasets" } " instead" } }

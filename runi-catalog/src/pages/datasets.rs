@@ -138,7 +138,8 @@ pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) ->
         }
         p #found role="status" { (plural(found.len() as u64, "dataset")) @if !herd.is_empty() { " of the herd " code { (herd) } } }
         @if rows.is_empty() && site.viewer.is_some() {
-            p { (sentence("No scenario of your herds is applied yet, or you cannot `read:catalog`. `runi apply` sends a workspace to the cluster.")) }
+            p { (sentence("No scenario of your herds is applied yet, or you cannot \
+                 `read:catalog`. `runi apply` sends a workspace to the cluster.")) }
         } @else if !found.is_empty() {
             (table("Datasets", ["Dataset", "Health", "Published", "Contract", "Owner"], cells))
         }

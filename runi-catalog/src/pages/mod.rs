@@ -192,7 +192,8 @@ pub fn sign_in(problem: Option<&str>, is_signed_in: bool) -> String {
     let body = html! { main.narrow {
         h1 { "Sign in to Runi" }
         @if let Some(problem) = problem { p.verdict.failed role="alert" { (sentence(problem)) } }
-        p { (sentence("`runi cluster auth token --for 8h` prints a token that can only read. `runi dashboard` needs none.")) }
+        p { (sentence("`runi cluster auth token --for 8h` prints a token that can only read. \
+             `runi dashboard` needs none.")) }
         form method="post" action=(SIGN_IN) {
             label for="token" { "Token" }
             input #token name="token" type="password" autocomplete="off" required;

@@ -286,13 +286,15 @@ pub fn quarantine(site: &PageContext<'_>, rows: &[DatasetRow<'_>]) -> String {
                 a href=(PageName::Run(&run.id).file()) { "The run of " (timestamp(run.time)) }
                 " has read " (plural(run.rows_read, "row")) ", and quarantined " (number(run.rows_quarantined)) ". "
                 @for row in places { "They are in " a href=(PageName::Dataset(&row.dataset.id).file()) { (row.dataset.place) } ". " }
-                @if places.is_empty() { (sentence(&format!("They are in `.runi/quarantine/{}`, because the scenario has no sink with `on=invalid`.", run.scenario))) }
+                @if places.is_empty() { (sentence(&format!("They are in `.runi/quarantine/{}`, because the \
+                     scenario has no sink with `on=invalid`.", run.scenario))) }
             }
             (broken_rules(&run.broken_rules))
             @if run.state() == State::Succeeded {
                 @let place = site.viewer.map(|_| format!(" --cluster --workspace {} --env {}", slug(&run.workspace), run.environment));
                 @let command = format!("runi replay {}{}", run.scenario, place.unwrap_or_default());
-                p { (sentence(&format!("`{command}` lists the rows that still wait, and says how corrected ones reach the outputs."))) }
+                p { (sentence(&format!("`{command}` lists the rows that still wait, and says how \
+                     corrected ones reach the outputs."))) }
             }
         }
     };

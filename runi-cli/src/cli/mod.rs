@@ -1,4 +1,5 @@
-//! The options that all commands have. The arguments of each command are beside its code in `commands`.
+//! The options that all commands have. The arguments of each command are beside its code in
+//! `commands`.
 
 mod applicability;
 #[cfg(test)]
@@ -38,7 +39,8 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// Like [`Parser::try_parse_from`], but groups the commands in the help under headings and rejects flags that would have no effect.
+    /// Like [`Parser::try_parse_from`], but groups the commands in the help under headings and
+    /// rejects flags that would have no effect.
     pub(crate) fn read(mut arguments: Vec<OsString>) -> Result<Self, clap::Error> {
         // Clap's own `help` would be in each list of commands.
         if arguments.get(1).is_some_and(|first| first == "help") {

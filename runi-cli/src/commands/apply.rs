@@ -104,7 +104,8 @@ pub(super) fn execute(
     started(cluster, &applied.runs, wait, shell)
 }
 
-/// `runi apply` does not repeat a failed run if the same version has succeeded before, so it only warns.
+/// `runi apply` does not repeat a failed run if the same version has succeeded before, so it only
+/// warns.
 fn warn_of_failed(cluster: &ClusterSession, shell: &Shell) -> Result<(), CommandError> {
     let scenarios = cluster
         .call(async |client| client.list_scenarios(ListScenariosRequest::default()).await)?

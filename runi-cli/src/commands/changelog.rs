@@ -40,7 +40,8 @@ pub(super) fn exec(
         None => newest_version_tag(global)?,
     };
 
-    // Only the two versions are compared, even if contracts have to be compatible with earlier ones.
+    // Only the two versions are compared, even if contracts have to be compatible with earlier
+    // ones.
     let options = comparison::ComparisonOptions {
         history: Some(CompatibilityHistory::Last),
         ..comparison::ComparisonOptions::default()

@@ -113,7 +113,8 @@ pub(super) fn exec(
             write(&out, "diff.json", &json(diff))?;
             write(&out, "diff.sarif", &sarif(diff, prefix))?;
         }
-        // Earlier findings must not remain, neither here nor on GitHub, where an empty log replaces them.
+        // Earlier findings must not remain, neither here nor on GitHub, where an empty log replaces
+        // them.
         Err(_) => {
             remove(&out, "diff.json")?;
             write(
@@ -151,7 +152,8 @@ pub(super) fn exec(
     })
 }
 
-/// The plan of the cluster, or why there is none. A review must not depend on the cluster, so this is never an error.
+/// The plan of the cluster, or why there is none. A review must not depend on the cluster, so this
+/// is never an error.
 fn plan(
     report: &CheckReport,
     tests: &[TestResult],
@@ -225,7 +227,8 @@ fn print_results(
     }
 }
 
-/// The directory of the report. The workspace may come from an untrusted pull request, so links must not lead outside of it.
+/// The directory of the report. The workspace may come from an untrusted pull request, so links
+/// must not lead outside of it.
 pub(super) fn report_directory(root: &Path, out: &Path) -> Result<PathBuf, CommandError> {
     if let Some(relative) = out
         .strip_prefix(state::DIRECTORY)

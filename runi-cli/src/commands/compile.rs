@@ -1,4 +1,5 @@
-//! `runi compile`: shows the pipeline of a scenario without running it, or writes it as SQL or Rust.
+//! `runi compile`: shows the pipeline of a scenario without running it, or writes it as SQL or
+//! Rust.
 
 use crate::cli::GlobalArgs;
 use crate::comparison;

@@ -35,7 +35,8 @@ pub(crate) struct DiffArgs {
     /// Compare staged files with HEAD
     #[arg(long, conflicts_with = "sides")]
     pub staged: bool,
-    /// Earlier versions to compare contracts with: last, transitive (every tag) or since:TAG (default: @compatibility of each contract)
+    /// Earlier versions to compare contracts with: last, transitive (every tag) or since:TAG
+    /// (default: @compatibility of each contract)
     #[arg(long, value_name = "HISTORY")]
     pub history: Option<CompatibilityHistory>,
     /// Count the rows in an environment's current data that violate a stricter rule

@@ -1,5 +1,6 @@
-//! Erasures and replays in a cluster. [`start`] asks for one, and waits. An agent then starts `runi job` in a slice, which does the same as
-//! `runi privacy erase` or `runi replay`, and passes on what they print.
+//! Erasures and replays in a cluster. [`start`] asks for one, and waits. An agent then starts
+//! `runi job` in a slice, which does the same as `runi privacy erase` or `runi replay`, and passes
+//! on what they print.
 
 use super::replay;
 use crate::artifact;
@@ -98,7 +99,10 @@ pub(super) fn start(
     shell.status(
         StatusTone::Note,
         "Started",
-        &format!("the run {id}; it continues if you exit, `runi runs logs` shows its report, and `runi runs cancel` stops it"),
+        &format!(
+            "the run {id}; it continues if you exit, `runi runs logs` shows its report, and \
+             `runi runs cancel` stops it"
+        ),
     );
 
     let mut told = String::new();
@@ -116,7 +120,10 @@ pub(super) fn start(
         }
 
         if run.attempt > 1 && !run.job().is_preview() {
-            shell.warn("an earlier attempt was lost; its changes remain, but are not included in the report");
+            shell.warn(
+                "an earlier attempt was lost; its changes remain, but are not included in \
+                 the report",
+            );
         }
         return output.ok_or_else(|| {
             let message = format!("the run {id} has ended without a report: {}", run.reason);

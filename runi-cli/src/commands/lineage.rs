@@ -25,7 +25,8 @@ pub(crate) struct LineageArgs {
     /// Show only this output column
     #[arg(long, value_name = "NAME")]
     pub column: Option<String>,
-    /// Show everything downstream of a column, optionally qualified by contract, source or sink, as in Order.amount
+    /// Show everything downstream of a column, optionally qualified by contract, source or sink, as
+    /// in Order.amount
     #[arg(long, value_name = "COLUMN", conflicts_with_all = ["column", "scenarios"])]
     pub impact: Option<String>,
     /// Output format

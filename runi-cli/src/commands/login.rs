@@ -46,8 +46,10 @@ pub(super) fn exec(
         None => SavedCredentials::read()?
             .map(|login| login.location())
             .ok_or_else(|| {
-                CommandError::usage("you have not used a cluster yet")
-                    .hint("ask an administrator for the login string printed by `runi cluster auth trust`")
+                CommandError::usage("you have not used a cluster yet").hint(
+                    "ask an administrator for the login string printed by \
+                         `runi cluster auth trust`",
+                )
             })?,
     };
 
@@ -111,10 +113,21 @@ fn choose(known: Vec<Provider>, wanted: Option<&str>) -> Result<Provider, Comman
 
     match (suitable.pop(), suitable.is_empty()) {
         (Some(provider), true) => Ok(provider),
-        (Some(_), false) => Err(CommandError::usage(format!("the cluster trusts several identity providers: {}", names.join(", ")))
-            .hint("choose one with `--provider`")),
-        (None, _) if names.is_empty() => Err(CommandError::usage("the cluster trusts no identity provider")
-            .hint("an administrator can add one with `runi cluster auth trust`, or create an account for you with `runi cluster auth add`")),
-        (None, _) => Err(CommandError::usage(format!("the cluster only trusts {}", names.join(", ")))),
+        (Some(_), false) => Err(CommandError::usage(format!(
+            "the cluster trusts several identity providers: {}",
+            names.join(", ")
+        ))
+        .hint("choose one with `--provider`")),
+        (None, _) if names.is_empty() => Err(CommandError::usage(
+            "the cluster trusts no identity provider",
+        )
+        .hint(
+            "an administrator can add one with `runi cluster auth trust`, or create an \
+                 account for you with `runi cluster auth add`",
+        )),
+        (None, _) => Err(CommandError::usage(format!(
+            "the cluster only trusts {}",
+            names.join(", ")
+        ))),
     }
 }

@@ -1,4 +1,5 @@
-//! One file per command, with its arguments and the function that runs it. Libraries do the work; a command calls them and prints the results.
+//! One file per command, with its arguments and the function that runs it. Libraries do the work; a
+//! command calls them and prints the results.
 
 mod add;
 mod apply;

@@ -73,7 +73,8 @@ pub(super) fn print(plan: &Plan, shell: &Shell) {
     );
 }
 
-/// Builds, tests, signs and uploads the artifact of the workspace, and compares it with the cluster. Prints errors before it fails.
+/// Builds, tests, signs and uploads the artifact of the workspace, and compares it with the
+/// cluster. Prints errors before it fails.
 pub(super) fn make(
     cluster: &ClusterSession,
     keep_drift: bool,

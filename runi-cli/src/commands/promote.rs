@@ -159,7 +159,8 @@ fn has_other_keys(from: &Workspace, to: &Workspace, pipelines: &[Pipeline]) -> b
         && keys(from) != keys(to)
 }
 
-/// Replaces each pipeline with an interval by those of the intervals that have run in the environment of `place`.
+/// Replaces each pipeline with an interval by those of the intervals that have run in the
+/// environment of `place`.
 fn with_intervals(
     pipelines: &[Pipeline],
     records: &[RunRecord],
@@ -183,8 +184,8 @@ fn with_intervals(
     pipelines.iter().flat_map(all).collect()
 }
 
-/// The scenarios whose last run in the environment of `place` has outputs that the environment of the pipelines lacks, and why some of them
-/// cannot be published.
+/// The scenarios whose last run in the environment of `place` has outputs that the environment of
+/// the pipelines lacks, and why some of them cannot be published.
 fn promotions<'a>(
     pipelines: &'a [Pipeline],
     records: &'a [RunRecord],
@@ -239,7 +240,8 @@ fn promotions<'a>(
         {
             let (slug, here, there) = (&pipeline.slug, &place.environment, &pipeline.environment);
             refusals.push(format!(
-                "`{slug}` has read `{}` in `{here}`, but `{there}` has newer rows of it; run both again: `runi run +{slug} --env {here}`",
+                "`{slug}` has read `{}` in `{here}`, but `{there}` has newer rows of it; run \
+                 both again: `runi run +{slug} --env {here}`",
                 upstream.slug
             ));
         }

@@ -33,7 +33,8 @@ Examples:
   runi publish --to registry --dry-run
   runi publish --to oci://ghcr.io/acme")]
 pub(crate) struct PublishArgs {
-    /// A directory, or an OCI registry such as oci://ghcr.io/acme (default: `registry` under `[publish]` in Runi.toml)
+    /// A directory, or an OCI registry such as oci://ghcr.io/acme (default: `registry` under
+    /// `[publish]` in Runi.toml)
     #[arg(long, value_name = "REGISTRY")]
     pub to: Option<String>,
     /// Baseline artifact for the version check (default: the previous version in the registry)
@@ -103,7 +104,8 @@ pub(super) fn exec(
     let word = if let Some(published) = twin(&target, &artifact, version, &trust)? {
         // The commit is a part of an artifact, and may only have changed the documentation.
         let text = format!(
-            "the files of {version} have not changed since it was published from another commit: {}",
+            "the files of {version} have not changed since it was published from another commit: \
+             {}",
             name(&published)
         );
         shell.note(&text);
@@ -172,14 +174,21 @@ fn twin(
 
     // It stands in for the own artifact, so it has to fulfil the same policy.
     if let Some(check) = verify(&published, trust).failed().next() {
-        return Err(CommandError::problems(format!("`{reference}` is another artifact, which is not verified: {}", check.detail))
-            .hint(format!("if it is yours, sign it again: `runi artifact sign {reference}`; otherwise, raise `version` in Runi.toml"))
-            .explained(ALREADY_PUBLISHED.id));
+        return Err(CommandError::problems(format!(
+            "`{reference}` is another artifact, which is not verified: {}",
+            check.detail
+        ))
+        .hint(format!(
+            "if it is yours, sign it again: `runi artifact sign {reference}`; \
+                 otherwise, raise `version` in Runi.toml"
+        ))
+        .explained(ALREADY_PUBLISHED.id));
     }
     Ok(Some(published))
 }
 
-/// An error if the version does not say how much has changed, or if the policy does not allow a change.
+/// An error if the version does not say how much has changed, or if the policy does not allow a
+/// change.
 fn check_changes(
     previous: &Artifact,
     artifact: &Artifact,

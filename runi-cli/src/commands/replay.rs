@@ -53,7 +53,8 @@ pub(crate) struct ReplayArgs {
 /// How many records are listed for people.
 const SHOWN: usize = 20;
 
-/// How many bytes of records a cluster lists or exports at once. Their text grows as JSON, and when somebody corrects them.
+/// How many bytes of records a cluster lists or exports at once. Their text grows as JSON, and when
+/// somebody corrects them.
 const PAGE: usize = MAX_JOB / 3;
 
 pub(super) fn exec(
@@ -125,7 +126,8 @@ pub(super) fn exec(
     Ok(job::print(&output, shell))
 }
 
-/// Replays here, which may be a slice. `done` gets what the cluster records, and the text that it exports.
+/// Replays here, which may be a slice. `done` gets what the cluster records, and the text that it
+/// exports.
 pub(super) fn work(
     request: &api::Replay,
     site: &JobContext<'_>,
@@ -261,7 +263,8 @@ fn refuse(pipeline: &Pipeline, why: &str, place: Option<&str>) -> CommandError {
     ))
 }
 
-/// The records that wait. A cluster shows no sensitive cells, and only as many records as one replay can take.
+/// The records that wait. A cluster shows no sensitive cells, and only as many records as one
+/// replay can take.
 fn shown<'r>(
     replay: &'r QuarantineReplay<'_>,
     site: &JobContext<'_>,

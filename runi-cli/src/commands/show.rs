@@ -38,7 +38,8 @@ pub(crate) struct ShowArgs {
     /// Maximum number of rows
     #[arg(long, value_name = "N", default_value = "20")]
     pub limit: u32,
-    /// Interval for a scenario with `@interval`, such as 2026-01-05 (default: the last complete one)
+    /// Interval for a scenario with `@interval`, such as 2026-01-05 (default: the last complete
+    /// one)
     #[arg(long, value_name = "TIME")]
     pub start: Option<Interval>,
     /// Output format
@@ -151,7 +152,8 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// The scenario with a source or a step of this name, or with such a sink, and its position among these.
+/// The scenario with a source or a step of this name, or with such a sink, and its position among
+/// these.
 fn find<'p>(
     pipelines: &'p [Pipeline],
     step: &str,

@@ -177,7 +177,8 @@ fn explain(error: SynthError, workspace: &Workspace, shell: &Shell) -> CommandEr
     }
 }
 
-/// Whether a file, a directory or a pattern includes `out`, now or once it is written. Both paths are absolute.
+/// Whether a file, a directory or a pattern includes `out`, now or once it is written. Both paths
+/// are absolute.
 fn is_part_of(out: &Path, source: &Path) -> bool {
     let target = resolved(out);
     let fixed: PathBuf = source
@@ -308,7 +309,8 @@ fn print_summary(
     }
     for target in generator.unlearned_targets() {
         let text = format!(
-            "references can have real values of `{target}` by chance; add `--like {target}=FILE` to avoid them"
+            "references can have real values of `{target}` by chance; add `--like {target}=FILE` \
+             to avoid them"
         );
         shell.warn(&text);
     }

@@ -178,7 +178,8 @@ fn open(path: &str, global: &GlobalArgs) -> Result<ExistingTable, CommandError> 
     )?)
 }
 
-/// The table in the place of an environment, for one that is given as scenarios name it, or by its own path.
+/// The table in the place of an environment, for one that is given as scenarios name it, or by its
+/// own path.
 fn own_table(place: &OwnLocation, given: &Path, root: &Path) -> PathBuf {
     let real = given.canonicalize().unwrap_or_else(|_| given.to_owned());
     let inside = real
@@ -277,7 +278,8 @@ fn change(
     Ok(Exit::Ok)
 }
 
-/// The status words before and after a task, and their object. If there is nothing to do, the text is a sentence.
+/// The status words before and after a task, and their object. If there is nothing to do, the text
+/// is a sentence.
 fn describe(
     path: &str,
     task: MaintenanceTask<'_>,
@@ -328,7 +330,8 @@ fn describe(
         MaintenanceTask::Vacuum(_) => format!("{files} of old versions of `{path}`{size}"),
         MaintenanceTask::Restore(version) => {
             format!(
-                "version {version} of `{path}` in place of version {}; this removes {files} and brings back {added}",
+                "version {version} of `{path}` in place of version {}; this removes {files} and \
+                 brings back {added}",
                 change.version
             )
         }

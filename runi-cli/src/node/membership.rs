@@ -83,9 +83,13 @@ pub(crate) fn restore(
         ),
     );
     shell.warn("accounts, tokens and secrets are as they were at the time of the backup");
-    shell.help("repeat any later revocations and secret changes; an outdated mask key produces different hashes");
     shell.help(
-                    "stop all old nodes first, because their streams keep running; if the address changes, start agents with a new `--join`",
-                );
+        "repeat any later revocations and secret changes; an outdated mask key produces \
+         different hashes",
+    );
+    shell.help(
+        "stop all old nodes first, because their streams keep running; if the \
+                     address changes, start agents with a new `--join`",
+    );
     Ok(Exit::Ok)
 }

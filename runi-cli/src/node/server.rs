@@ -138,8 +138,8 @@ async fn report_disk(server: &ClusterServer, shell: &Shell) {
     }
 }
 
-/// Makes sure that the user has credentials for this cluster, and a key whose signatures it accepts. The cluster works without them, so an error is
-/// only reported.
+/// Makes sure that the user has credentials for this cluster, and a key whose signatures it
+/// accepts. The cluster works without them, so an error is only reported.
 async fn login(server: &ClusterServer, shell: &Shell) {
     if let Err(error) = try_login(server, shell).await {
         shell.warn(&format!(
@@ -156,7 +156,8 @@ async fn try_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandE
     }
 }
 
-/// Replaces credentials that were revoked. The cluster may have no leader yet, so nothing else waits for this. Never ends.
+/// Replaces credentials that were revoked. The cluster may have no leader yet, so nothing else
+/// waits for this. Never ends.
 async fn check_login(server: &ClusterServer, shell: &Shell) {
     let known = known_login(server)
         .ok()

@@ -1,4 +1,5 @@
-//! `runi slice`, which only agents start: isolates this process, and goes on as the command that the agent wants, or computes a step.
+//! `runi slice`, which only agents start: isolates this process, and goes on as the command that
+//! the agent wants, or computes a step.
 
 use crate::shell::write_stderr;
 use crate::slice::SliceRequest;

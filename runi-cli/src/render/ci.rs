@@ -156,7 +156,8 @@ pub(crate) fn plan_summary(plan: &Result<Plan, CommandError>) -> String {
     }
 }
 
-/// The plan for the end of the comment. People without a role can read it there, so it has no values of overrides.
+/// The plan for the end of the comment. People without a role can read it there, so it has no
+/// values of overrides.
 pub(crate) fn plan_section(plan: &Plan) -> String {
     let mut plan = plan.clone();
     plan.overrides
@@ -182,7 +183,8 @@ pub(crate) fn plan_section(plan: &Plan) -> String {
     out + "```\n"
 }
 
-/// A GitHub annotation for each failed test; `prefix` is the workspace's directory in its repository.
+/// A GitHub annotation for each failed test; `prefix` is the workspace's directory in its
+/// repository.
 pub(crate) fn annotations(tests: &[TestResult], prefix: &str) -> String {
     let mut out = String::new();
     for test in tests.iter().filter(|test| !test.is_ok()) {

@@ -1,4 +1,5 @@
-//! What runs have used and cost: as a table, and as CSV in the format [FOCUS 1.0](https://focus.finops.org).
+//! What runs have used and cost: as a table, and as CSV in the format [FOCUS
+//! 1.0](https://focus.finops.org).
 
 use super::text::{bytes, table};
 use runi_api::v1::get_cost_request::Level;
@@ -193,7 +194,8 @@ fn focus_row(
         (&["BillingPeriodEnd"], &start(month.next())),
         (&["ChargePeriodStart"], &start(day)),
         (&["ChargePeriodEnd"], &start(day.next())),
-        // The validator for FOCUS 1.0 demands five names of earlier drafts: `ChargeType`, `ResourceID`, and the three without `Name`.
+        // The validator for FOCUS 1.0 demands five names of earlier drafts: `ChargeType`,
+        // `ResourceID`, and the three without `Name`.
         (&["ChargeCategory", "ChargeType"], "Usage"),
         (
             &[

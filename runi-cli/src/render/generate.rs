@@ -44,7 +44,8 @@ pub(crate) fn print_drift(outcomes: &[GeneratedFileOutcome], shell: &Shell) {
         match state {
             FileState::New => {
                 let text = format!(
-                    "drift P001: `{name}` of {source} has no contract; `runi contract gen` creates {path}"
+                    "drift P001: `{name}` of {source} has no contract; `runi contract gen` \
+                     creates {path}"
                 );
                 shell.status(StatusTone::Bad, "Found", &text);
             }

@@ -92,7 +92,8 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
                 .iter()
                 .all(|stage| stage.kind != StageKind::Source || stage.rows_in > 0);
         let why = if is_repeated {
-            ": the last run had the same inputs and the same scenario; `--rerun` writes its rows once more"
+            ": the last run had the same inputs and the same scenario; `--rerun` writes its rows \
+             once more"
         } else {
             ""
         };

@@ -37,7 +37,8 @@ fn value(expression: &str, context: &Context) -> String {
         .unwrap_or_default()
 }
 
-/// Evaluates `a == 'b' && c != 'd' && always()`. Without `always()`, it is false after a failed step.
+/// Evaluates `a == 'b' && c != 'd' && always()`. Without `always()`, it is false after a failed
+/// step.
 fn is_true(condition: &str, context: &Context, failed: bool) -> bool {
     let condition = condition
         .trim()
@@ -242,7 +243,8 @@ impl Job {
     }
 }
 
-/// A repository with a contract on `main`, a branch `work` without one of its columns, and a pull request that merges them.
+/// A repository with a contract on `main`, a branch `work` without one of its columns, and a pull
+/// request that merges them.
 struct Server {
     space: Space,
     main: String,

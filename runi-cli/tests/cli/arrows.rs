@@ -179,7 +179,8 @@ const HOMES: &[(&str, &[&str])] = &[
     ("landlock", &["runi-agent"]),
 ];
 
-/// Libraries that a crate must not use, not even indirectly: the engine runs on machines without sources and git, the model does no I/O.
+/// Libraries that a crate must not use, not even indirectly: the engine runs on machines without
+/// sources and git, the model does no I/O.
 const ABSENT: &[(&str, &[&str])] = &[
     (
         "runi-engine",

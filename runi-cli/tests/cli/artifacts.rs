@@ -1,4 +1,5 @@
-//! Artifacts: built, signed, published, verified and run elsewhere. `tests/oracles/artifacts` compares them with other programs.
+//! Artifacts: built, signed, published, verified and run elsewhere. `tests/oracles/artifacts`
+//! compares them with other programs.
 
 use crate::support::{CommandResult, Space, git};
 use std::fs;
@@ -272,7 +273,8 @@ fn a_changed_byte_anywhere_is_refused() {
                 &production,
                 &["run", "--artifact", &artifact, "--policy", "trusted.toml"],
             );
-            // Nothing depends on the version of the layout or on the formatting of the index, as long as everything is found.
+            // Nothing depends on the version of the layout or on the formatting of the index, as
+            // long as everything is found.
             let is_unsigned = path.ends_with("oci-layout") || path.ends_with("index.json");
             assert!(
                 is_unsigned || done.code != Some(0),

@@ -266,7 +266,8 @@ impl Cluster {
         self.command(directory, arguments).output().unwrap()
     }
 
-    /// Runs a command for an account of [`Self::add_account`]. Returns the exit code, and all that it prints.
+    /// Runs a command for an account of [`Self::add_account`]. Returns the exit code, and all that
+    /// it prints.
     fn run_as(&self, account: &str, directory: &Path, arguments: &[&str]) -> (i32, String) {
         let output = self
             .command(directory, arguments)

@@ -29,7 +29,8 @@ fn the_script_has_the_required_parts() {
             .find(part)
             .unwrap_or_else(|| panic!("the script has no `{part}`:\n{script}"))
     };
-    // The report is read from a file, not inserted into the script. Its first line identifies the comment.
+    // The report is read from a file, not inserted into the script. Its first line identifies the
+    // comment.
     assert_eq!(step()["env"]["REPORT"], "${{ steps.run.outputs.report }}");
     assert!(
         at("readFileSync(`${process.env.REPORT}/comment.md`")
@@ -55,7 +56,8 @@ fn the_script_has_the_required_parts() {
         order.windows(2).all(|pair| at(pair[0]) < at(pair[1])),
         "{script}"
     );
-    // The pull request of a fork may not comment, which is only a warning. Other errors fail the step.
+    // The pull request of a fork may not comment, which is only a warning. Other errors fail the
+    // step.
     assert!(at("catch (error)") < at("if (error.status !== 403) throw error;"));
     assert!(at("throw error;") < at("core.warning("));
     for call in ["updateComment(", "createComment(", "deleteComment("] {
@@ -128,7 +130,8 @@ fn a_pull_request_keeps_one_comment() {
 
     let bot = "github-actions[bot]";
     let anchor = "<!-- runi-diff: rows -->";
-    // More than one page of other comments: by users, one of them with a copied anchor, of another workspace, and of another pull request.
+    // More than one page of other comments: by users, one of them with a copied anchor, of another
+    // workspace, and of another pull request.
     let mut comments: Vec<Value> =
         (1..=150).map(|id| json!({ "id": id, "issue": 7, "user": { "login": "someone" }, "body": format!("{id}") })).collect();
     comments[3]["body"] = json!(format!("{anchor}\nnot yours"));

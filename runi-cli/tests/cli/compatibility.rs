@@ -25,7 +25,8 @@ fn contract(name: &str, head: &str, fields: &str) -> String {
     )
 }
 
-/// Format, value, the old fields, the new contract's policies and fields, and the verdict for writers.
+/// Format, value, the old fields, the new contract's policies and fields, and the verdict for
+/// writers.
 type Case = (
     &'static str,
     &'static str,

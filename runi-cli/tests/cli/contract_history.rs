@@ -434,7 +434,8 @@ fn only_ancestors_of_the_base_are_history() {
             .replace("  name  string\n", "  name  string\n  a  string\n"),
     );
     space.runi(&["diff", "--against", "HEAD"]).exits(3);
-    // Breaking 1.1.0, an earlier version of this branch, is denied. The changelog contains only the changes of its range.
+    // Breaking 1.1.0, an earlier version of this branch, is denied. The changelog contains only the
+    // changes of its range.
     space.commit("one point one");
     git(space.root(), &["tag", "v1.1.0"]);
     space.write("contracts/row.contract", row.replace("1.0.0", "2.0.0"));

@@ -1,4 +1,5 @@
-//! Tables of MySQL, SQLite and DuckDB, as far as they need no other program. `tests/oracles/databases` has the tests with their clients.
+//! Tables of MySQL, SQLite and DuckDB, as far as they need no other program.
+//! `tests/oracles/databases` has the tests with their clients.
 
 use crate::support::Space;
 

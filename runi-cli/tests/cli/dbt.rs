@@ -1,4 +1,5 @@
-//! `runi import dbt`. `tests/oracles/dbt` compares the rows of `fixtures/dbt` with those of dbt itself.
+//! `runi import dbt`. `tests/oracles/dbt` compares the rows of `fixtures/dbt` with those of dbt
+//! itself.
 
 use crate::support::Space;
 use serde_json::{Value, json};

@@ -119,7 +119,8 @@ fn a_reader_notices_that_rows_were_deleted() {
     ));
     assert_eq!(load(&space, "0,6,-1\n"), "99,99");
     assert_eq!(space.table("out/sums").len(), 2);
-    // Without the run log, only the digest of the table shows a change, as when another program writes it.
+    // Without the run log, only the digest of the table shows a change, as when another program
+    // writes it.
     for (row, expected) in [("1,6,-1", "98,98"), ("2,6,-1", "97,97")] {
         space.write("in.csv", format!("id,at,amount\n{row}\n"));
         space.runi(&["run", "load"]).exits(0);

@@ -41,7 +41,8 @@ fn fences<'t>(text: &'t str, language: &str) -> Vec<Vec<&'t str>> {
     out
 }
 
-/// The workspace of `runi init` with an earlier version of a contract, a tag, branches, and an uncommitted change.
+/// The workspace of `runi init` with an earlier version of a contract, a tag, branches, and an
+/// uncommitted change.
 fn reviewed() -> Space {
     let space = Space::orders();
     let contracts = space.text("contracts/orders.contract");

@@ -1,4 +1,5 @@
-//! `runi privacy erase`. `tests/oracles/erasure` checks the same with other readers, PostgreSQL and an object store.
+//! `runi privacy erase`. `tests/oracles/erasure` checks the same with other readers, PostgreSQL and
+//! an object store.
 
 use crate::support::{CommandResult, Space};
 use serde_json::Value;

@@ -1,4 +1,5 @@
-//! `runi test`: how expected rows are compared, which values are filled in, and what a failure reports.
+//! `runi test`: how expected rows are compared, which values are filled in, and what a failure
+//! reports.
 
 use crate::support::Space;
 

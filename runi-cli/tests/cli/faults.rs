@@ -165,7 +165,8 @@ fn the_next_run_removes_files_of_a_killed_run() {
     assert_complete(&space);
 }
 
-/// The number of sinks in [`killed_between_renames`]: enough to kill a run between the first and the last rename.
+/// The number of sinks in [`killed_between_renames`]: enough to kill a run between the first and
+/// the last rename.
 const SINKS: usize = 96;
 
 /// A workspace whose run was killed after it published some of its outputs.

@@ -1,4 +1,5 @@
-//! Scenarios that follow a table of PostgreSQL, as far as they need no server. `tests/oracles/cdc` has one.
+//! Scenarios that follow a table of PostgreSQL, as far as they need no server. `tests/oracles/cdc`
+//! has one.
 
 use crate::support::Space;
 

@@ -44,7 +44,8 @@ const FILE: &str = "  @sink(type=json, path=\"out/latest.jsonl\", contract=Lates
 const TABLE: &str = "  @sink(type=delta, path=\"out/latest\", contract=Latest, mode=merge)\n";
 const PLAIN: &str = "  @sink(type=json, path=\"out/plain.jsonl\")\n";
 
-/// A scenario with these sinks. Each golden has the name of its file, further arguments, and its text unless the file is missing.
+/// A scenario with these sinks. Each golden has the name of its file, further arguments, and its
+/// text unless the file is missing.
 fn space(sinks: &str, goldens: &[(&str, &str, Option<&str>)]) -> Space {
     let space = Space::empty();
     space.write(

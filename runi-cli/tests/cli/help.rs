@@ -149,7 +149,8 @@ b1xhJ5b6GxGXMO7JMUUr1SN5kpPmTTrQejsDthr8fF9Loc6XtmfvlIi4Tg==
 -----END PUBLIC KEY-----
 ";
 
-/// The workspace of `runi init` with versions in git, an environment, sources of contracts, and a run.
+/// The workspace of `runi init` with versions in git, an environment, sources of contracts, and a
+/// run.
 fn workspace_with_history() -> Space {
     let space = Space::orders();
     let contracts = space.text("contracts/orders.contract");
@@ -235,7 +236,8 @@ fn every_example_runs() {
     let helps = helps();
     let all: Vec<&str> = helps.iter().flat_map(|(_, help)| examples(help)).collect();
     assert!(all.len() > 40, "{all:?}");
-    // `tests/oracles/databases` and `tests/oracles/artifacts` run those that need a server, and the tests of clusters those that need a cluster.
+    // `tests/oracles/databases` and `tests/oracles/artifacts` run those that need a server, and the
+    // tests of clusters those that need a cluster.
     let needs_server = |example: &&str| {
         example.contains("postgres://")
             || example.contains("kafka://")

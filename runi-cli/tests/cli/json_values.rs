@@ -1,4 +1,5 @@
-//! The type `json` and its functions. `tests/oracles/sql/test_json.py` compares them with DuckDB, and has the tests with other programs.
+//! The type `json` and its functions. `tests/oracles/sql/test_json.py` compares them with DuckDB,
+//! and has the tests with other programs.
 
 use crate::support::Space;
 

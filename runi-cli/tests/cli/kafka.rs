@@ -1,4 +1,5 @@
-//! Topics of Kafka, at the mock brokers of librdkafka. `tests/oracles/kafka` tests Avro and Protobuf with other programs.
+//! Topics of Kafka, at the mock brokers of librdkafka. `tests/oracles/kafka` tests Avro and
+//! Protobuf with other programs.
 
 use crate::support::Space;
 use rdkafka::ClientConfig;
@@ -335,7 +336,8 @@ fn ranges_end_at_gaps() {
         [(0, 0..0), (1, 0..0)].into()
     );
 
-    // The offsets 3, 6 and 8 are the markers of the transactions. The mock does not hide aborted ones, so `tests/oracles/kafka` tests those.
+    // The offsets 3, 6 and 8 are the markers of the transactions. The mock does not hide aborted
+    // ones, so `tests/oracles/kafka` tests those.
     let producer = broker.producer(&[("transactional.id", "tests")]);
     producer.init_transactions(LONG).unwrap();
     for messages in [3, 2, 1] {

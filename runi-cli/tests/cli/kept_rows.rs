@@ -354,7 +354,8 @@ fn columns_can_be_in_the_path_of_a_file() {
     );
 }
 
-/// With `order=`, a change that arrives late does not replace a newer one that the table has already.
+/// With `order=`, a change that arrives late does not replace a newer one that the table has
+/// already.
 #[test]
 fn a_late_change_does_not_replace_a_newer_one() {
     let space = space("mode=merge, delete=\"op = 'd'\"");
@@ -501,7 +502,8 @@ fn only_new_files_are_read() {
     );
 }
 
-/// What a run adds depends on the rows that the table has, so it does not replace those of the last run.
+/// What a run adds depends on the rows that the table has, so it does not replace those of the last
+/// run.
 #[test]
 fn rows_that_complement_a_table_replace_none() {
     let space = space("mode=append");

@@ -1,9 +1,11 @@
-//! Lineage through several scenarios: `runi lineage --impact`, and the site of `runi dashboard --out`.
+//! Lineage through several scenarios: `runi lineage --impact`, and the site of
+//! `runi dashboard --out`.
 
 use crate::support::Space;
 use serde_json::Value;
 
-/// `clean` writes partitions, `sum` reads some of them and renames a column, and `top` reads the directory in which its file is.
+/// `clean` writes partitions, `sum` reads some of them and renames a column, and `top` reads the
+/// directory in which its file is.
 fn chain() -> Space {
     let space = Space::empty();
     space.write("Runi.toml", "[workspace]\nname = \"shop\"\n");

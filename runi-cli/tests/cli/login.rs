@@ -224,7 +224,8 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
     );
     let (code, text) = log_in(&set("repository", "acme/admin".into()));
     assert!(code == 1 && text.contains("exists already"), "{text}");
-    // And the other way round: nobody becomes an administrator because an account gets the same name later.
+    // And the other way round: nobody becomes an administrator because an account gets the same
+    // name later.
     let out = space.path("other.json");
     let refused = cluster
         .command(

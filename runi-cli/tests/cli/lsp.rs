@@ -1,4 +1,5 @@
-//! The language server with bad input, failing and slow work, and many files. `tests/oracles/editors` tests what it answers.
+//! The language server with bad input, failing and slow work, and many files.
+//! `tests/oracles/editors` tests what it answers.
 
 use crate::support::Space;
 use runi_lang::ide::{AnalysisSettings, SqlFunctionExamples};

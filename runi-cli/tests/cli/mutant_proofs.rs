@@ -1,4 +1,5 @@
-//! Which mutants `runi test --mutants` proves to be equivalent, and which similar ones it must still report.
+//! Which mutants `runi test --mutants` proves to be equivalent, and which similar ones it must
+//! still report.
 
 use crate::support::Space;
 use serde_json::Value;

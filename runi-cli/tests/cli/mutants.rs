@@ -176,7 +176,8 @@ Scenario: Add
         .iter()
         .filter(|line| line.contains(" argument ") || line.contains("enum"))
         .collect();
-    // `amount=1` and an enum without `a` are caught. `least=1` is equivalent, because each amount is at least 1.
+    // `amount=1` and an enum without `a` are caught. `least=1` is equivalent, because each amount
+    // is at least 1.
     assert_eq!(
         found,
         [
@@ -409,7 +410,8 @@ Scenario: Lines
     );
 }
 
-/// The survivors of steps that only a golden of the empty quarantine tests. These are all valid mutants without a proof of equivalence.
+/// The survivors of steps that only a golden of the empty quarantine tests. These are all valid
+/// mutants without a proof of equivalence.
 fn unproved(steps: &[&str]) -> Vec<String> {
     let scenario = |(at, step): (usize, &&str)| {
         format!(

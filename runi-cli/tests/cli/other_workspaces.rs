@@ -381,7 +381,8 @@ fn removed_and_new_workspaces_are_considered() {
         );
     }
 
-    // A new rule for existing data affects its writers in the new version: the working copy, the index or the commit.
+    // A new rule for existing data affects its writers in the new version: the working copy, the
+    // index or the commit.
     let space = Space::empty();
     workspace(&space, "a", "Copy rows", "data/rows.csv", "out/rows.csv");
     let space = space.committed();

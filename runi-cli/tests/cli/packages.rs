@@ -217,7 +217,8 @@ fn names_of_a_repository_are_not_confused() {
     let first = git(base.root(), &["rev-parse", "HEAD"]);
     base.replace("contracts/person.contract", "max=3", "max=4");
     base.commit("second");
-    // A branch, and a tag with the same name on another commit. And a tag that looks like a revision.
+    // A branch, and a tag with the same name on another commit. And a tag that looks like a
+    // revision.
     git(base.root(), &["branch", "release", &first]);
     git(base.root(), &["tag", "release"]);
     git(base.root(), &["tag", &first[..8]]);

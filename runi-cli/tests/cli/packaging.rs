@@ -11,7 +11,8 @@ fn packaging(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// A directory like that of a release on GitHub, with a small program instead of `runi`. `None` without Python.
+/// A directory like that of a release on GitHub, with a small program instead of `runi`. `None`
+/// without Python.
 fn release(target: &str) -> Option<Space> {
     let space = Space::empty();
     space.write("binary", "#!/bin/sh\necho runi from a test\n");

@@ -31,7 +31,8 @@ const ROWS: &str = "eu,1,2026-01-05,a\neu,2,2026-01-06,\na/b=c%é,3,2026-01-05,c
 const BY_BOTH: &str = "partition=\"region, day\"";
 const KEY: &str = "encryption_key=\"secret://shop/files\"";
 
-/// A workspace that writes `out/sales`, and copies it to `back.csv`. The reader comes first, so only its dependency puts it after the writer.
+/// A workspace that writes `out/sales`, and copies it to `back.csv`. The reader comes first, so
+/// only its dependency puts it after the writer.
 fn space(format: &str, sink: &str) -> Space {
     let space = Space::empty();
     space.write("Runi.toml", MANIFEST);
@@ -430,7 +431,8 @@ fn a_link_does_not_lead_a_partition_elsewhere() {
     );
 }
 
-/// The number of partitions in [`killed`]: enough to kill a run between the first and the last rename.
+/// The number of partitions in [`killed`]: enough to kill a run between the first and the last
+/// rename.
 const MANY: usize = 200;
 const OUTDATED: &str = "out/sales/region=old/part-runi.csv";
 
@@ -493,7 +495,8 @@ fn a_killed_publish_keeps_what_somebody_has_written_since() {
             "{}",
             done.stderr
         );
-        // After a refusal, no further partition is published, because their rows may be in the changed one by now.
+        // After a refusal, no further partition is published, because their rows may be in the
+        // changed one by now.
         assert_eq!(
             (space.text(path).as_str(), names(&space).len() == MANY + 1),
             (theirs, !is_refused)

@@ -1,4 +1,5 @@
-//! Plugins, with small components that are written as text. `tests/oracles/plugins` tests the templates, and connectors with a server.
+//! Plugins, with small components that are written as text. `tests/oracles/plugins` tests the
+//! templates, and connectors with a server.
 
 mod hostile;
 mod supply;
@@ -440,7 +441,8 @@ fn an_environment_with_its_own_outputs_does_not_use_a_connector() {
             .bytes("dev/alice/elsewhere/plugin/nowhere/v1/rows")
             .starts_with(b"ARROW1")
     );
-    // After its decision, a run only goes forward. So the next one delivers the rows, with the corrected plugin.
+    // After its decision, a run only goes forward. So the next one delivers the rows, with the
+    // corrected plugin.
     space
         .runi(&["run"])
         .exits(4)

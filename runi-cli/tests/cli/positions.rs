@@ -1,4 +1,5 @@
-//! Tables store what `since=` has read, so a run needs nothing from the machine of the run before it.
+//! Tables store what `since=` has read, so a run needs nothing from the machine of the run before
+//! it.
 
 use crate::support::Space;
 use proptest::prelude::*;

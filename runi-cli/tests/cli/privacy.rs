@@ -215,7 +215,8 @@ fn messages_have_no_sensitive_values() {
     assert_silent(&open, 0);
 }
 
-/// The name of a directory can be a sensitive value. `since=last` still knows which files it has read.
+/// The name of a directory can be a sensitive value. `since=last` still knows which files it has
+/// read.
 #[test]
 fn paths_have_no_sensitive_values() {
     let space = space(

@@ -176,7 +176,8 @@ fn only_the_shell_prints() {
     assert_none(&problems);
 }
 
-/// Isolating a process needs system calls that Rust cannot check. Only these files may have `unsafe` blocks, each with a proof.
+/// Isolating a process needs system calls that Rust cannot check. Only these files may have
+/// `unsafe` blocks, each with a proof.
 const ISOLATION: &[&str] = &[
     "runi-agent/src/slice/linux.rs",
     "runi-agent/src/slice/network.rs",
@@ -294,7 +295,8 @@ fn every_file_of_a_fixture_is_used() {
         .filter(|(name, _)| !name.ends_with(".rs"))
     {
         let file = name.rsplit('/').next().unwrap_or(name);
-        // A snapshot has the name of its test or one that the test contains. Tests that compute the names call `assert_no_other_snapshots`.
+        // A snapshot has the name of its test or one that the test contains. Tests that compute the
+        // names call `assert_no_other_snapshots`.
         let used = match file
             .strip_suffix(".snap")
             .and_then(|snapshot| snapshot.rsplit("__").next())

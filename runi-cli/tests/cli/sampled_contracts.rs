@@ -3,7 +3,8 @@
 use crate::support::Space;
 use std::path::Path;
 
-/// A workspace of one file of `fixtures`, a contract guessed from it, and a scenario that reads it through that contract.
+/// A workspace of one file of `fixtures`, a contract guessed from it, and a scenario that reads it
+/// through that contract.
 fn guessed(file: &str, location: &str, contract: &str) -> Space {
     let space = Space::empty();
     let name = Path::new(file)

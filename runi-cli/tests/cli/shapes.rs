@@ -1,4 +1,5 @@
-//! Spreadsheets, encodings and other shapes of files. `runi-cli/tests/shapes/make.py` has written the files.
+//! Spreadsheets, encodings and other shapes of files. `runi-cli/tests/shapes/make.py` has written
+//! the files.
 
 #[cfg(feature = "xlsx")]
 mod sheets;
@@ -15,7 +16,8 @@ fn file(name: &str) -> Vec<u8> {
     .unwrap()
 }
 
-/// A workspace that copies the file `data/NAME` to `out/rows.csv`. `source` has the arguments, and `fields` those of the contract.
+/// A workspace that copies the file `data/NAME` to `out/rows.csv`. `source` has the arguments, and
+/// `fields` those of the contract.
 fn copy(name: &str, data: impl AsRef<[u8]>, source: &str, fields: &str) -> Space {
     let space = Space::rows_with(
         "",
@@ -37,7 +39,8 @@ fn copy(name: &str, data: impl AsRef<[u8]>, source: &str, fields: &str) -> Space
     space
 }
 
-/// Runs the scenario. Returns its output without the header, and the line and the errors of each quarantined record.
+/// Runs the scenario. Returns its output without the header, and the line and the errors of each
+/// quarantined record.
 fn run(space: &Space) -> (String, Vec<String>) {
     space.runi(&["run"]).exits(0);
     let errors = |row: &serde_json::Map<String, serde_json::Value>| {

@@ -1,4 +1,5 @@
-//! Snowflake, as far as it needs no server. `tests/oracles/snowflake` has the tests with an emulator.
+//! Snowflake, as far as it needs no server. `tests/oracles/snowflake` has the tests with an
+//! emulator.
 
 use crate::support::Space;
 

@@ -1,4 +1,5 @@
-//! `check`, `test`, `diff` and `ci` on the repository of a stranger. They read nothing outside of it, and say what they refuse.
+//! `check`, `test`, `diff` and `ci` on the repository of a stranger. They read nothing outside of
+//! it, and say what they refuse.
 
 use crate::support::{COPY, Space, git};
 use flate2::Compression;
@@ -21,7 +22,8 @@ fn repository() -> Space {
     space.committed()
 }
 
-/// Runs the commands of a review. Returns all that they print, which never contains the secret or commands for a terminal.
+/// Runs the commands of a review. Returns all that they print, which never contains the secret or
+/// commands for a terminal.
 #[track_caller]
 fn review(space: &Space) -> String {
     let mut printed = String::new();

@@ -72,7 +72,8 @@ impl Space {
         space
     }
 
-    /// A workspace with one contract, and one scenario that copies `data/rows.csv` to `out/rows.csv`.
+    /// A workspace with one contract, and one scenario that copies `data/rows.csv` to
+    /// `out/rows.csv`.
     pub fn rows(data: impl AsRef<[u8]>) -> Self {
         let space = Self::empty();
         space.write("Runi.toml", "[workspace]\nname = \"rows\"\n");
@@ -200,7 +201,8 @@ impl Space {
         records
     }
 
-    /// The rows of a Parquet file, a Delta table, a CSV or a JSON lines file; cells as text, null as `None`.
+    /// The rows of a Parquet file, a Delta table, a CSV or a JSON lines file; cells as text, null
+    /// as `None`.
     pub fn table(&self, relative: &str) -> Vec<Row> {
         let path = self.path(relative);
         match path.extension().and_then(|extension| extension.to_str()) {

@@ -1,4 +1,5 @@
-//! `runi synth`. `tests/oracles/synthetic` lets other programs check the rows of the same contracts.
+//! `runi synth`. `tests/oracles/synthetic` lets other programs check the rows of the same
+//! contracts.
 
 use crate::support::Space;
 use runi_lang::workspace::Workspace;

@@ -1,4 +1,5 @@
-//! `@synthetic`, and what the generator does for rules over several fields and for sensitive categories.
+//! `@synthetic`, and what the generator does for rules over several fields and for sensitive
+//! categories.
 
 use crate::support::Space;
 use runi_lang::workspace::Workspace;

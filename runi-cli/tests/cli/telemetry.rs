@@ -1,4 +1,5 @@
-//! What `runi run` tells receivers of telemetry. `tests/oracles/telemetry` lets other programs read the same.
+//! What `runi run` tells receivers of telemetry. `tests/oracles/telemetry` lets other programs read
+//! the same.
 
 use crate::support::{CommandResult, Space};
 use serde_json::{Value, json};
@@ -14,7 +15,8 @@ const CANARY: &str = "canary-7f3a";
 /// The first line and the headers of each request, and its body.
 type Requests = Mutex<Vec<(String, Vec<u8>)>>;
 
-/// How a receiver answers the first request for a path that contains a text: the status, headers and the body.
+/// How a receiver answers the first request for a path that contains a text: the status, headers
+/// and the body.
 type FirstAnswers = &'static [(&'static str, &'static str)];
 
 /// A web server that accepts everything.

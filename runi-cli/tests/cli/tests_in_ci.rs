@@ -184,7 +184,8 @@ impl Watcher {
         Self(child, lines)
     }
 
-    /// The output up to a line with this text. The time limit only keeps a broken test from waiting forever.
+    /// The output up to a line with this text. The time limit only keeps a broken test from waiting
+    /// forever.
     fn until(&self, text: &str) -> String {
         let mut seen = String::new();
         while !seen.contains(text) {

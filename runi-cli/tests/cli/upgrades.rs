@@ -1,4 +1,5 @@
-//! This version goes on with the files that earlier ones have written, as `docs/upgrades.md` promises.
+//! This version goes on with the files that earlier ones have written, as `docs/upgrades.md`
+//! promises.
 
 use crate::support::{CommandResult, Space};
 use std::collections::BTreeSet;

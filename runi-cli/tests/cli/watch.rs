@@ -1,4 +1,5 @@
-//! `runi watch`. The tests wait for its events. To show that something starts no round, they make an edit afterwards, and look at the next round.
+//! `runi watch`. The tests wait for its events. To show that something starts no round, they make
+//! an edit afterwards, and look at the next round.
 
 use crate::support::Space;
 use serde_json::{Value, json};

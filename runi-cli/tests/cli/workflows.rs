@@ -295,7 +295,8 @@ fn the_template_defines_the_hooks_locally() {
     );
 }
 
-/// Runs a hook as pre-commit does, for the staged files that match its pattern. `None` if there are none.
+/// Runs a hook as pre-commit does, for the staged files that match its pattern. `None` if there are
+/// none.
 fn hook(space: &Space, id: &str) -> Option<crate::support::CommandResult> {
     let all = hooks();
     let hook = all.iter().find(|hook| hook["id"] == id).unwrap();

@@ -60,13 +60,15 @@ pub(crate) enum IdTokenError {
         expected: String,
     },
     #[error(
-        "the provider has not verified the email address; `--name-claim` chooses another claim for the name"
+        "the provider has not verified the email address; `--name-claim` chooses another claim \
+         for the name"
     )]
     UnverifiedEmail,
     #[error("it has no claim `{0}`; `--name-claim` chooses another one for the name")]
     MissingName(String),
     #[error(
-        "the name has characters that accounts cannot have; `--name-claim` chooses another claim for the name"
+        "the name has characters that accounts cannot have; `--name-claim` chooses another claim \
+         for the name"
     )]
     InvalidName,
 }

@@ -31,13 +31,15 @@ pub(crate) enum AccessDenied {
     #[error("this token cannot `{0}`; `runi cluster auth token --can {0}` creates one that can")]
     PermissionOutOfScope(Permission),
     #[error(
-        "the herd `{0}` has no roles, so only administrators can change it, and not with a scoped token"
+        "the herd `{0}` has no roles, so only administrators can change it, and not with a \
+         scoped token"
     )]
     HerdWithoutRoles(String),
     #[error("no workspace declares the herd `{0}`, so only administrators can use it")]
     UndeclaredHerd(String),
     #[error(
-        "`{account}` has no role of the herd `{herd}` that can `{permission}`{}; `[roles]` in its file can change this",
+        "`{account}` has no role of the herd `{herd}` that can `{permission}`{}; `[roles]` in \
+         its file can change this",
         held_roles(roles)
     )]
     MissingRole {

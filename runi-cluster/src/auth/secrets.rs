@@ -74,13 +74,14 @@ fn check_change(
             "the secret `{path}` already exists"
         ))),
         (_, Some(GENERATED)) if !force => Err(Status::failed_precondition(format!(
-            "`{path}` is a generated key: without it, nobody can decrypt the earlier rows that were \
-             encrypted with it, and masked values differ from earlier ones; use `--force` if you \
-             want this"
+            "`{path}` is a generated key: without it, nobody can decrypt the earlier rows that \
+             were encrypted with it, and masked values differ from earlier ones; use `--force` \
+             if you want this"
         ))),
         (SecretChange::Rotate, Some(owner)) if owner != GENERATED => {
             Err(Status::failed_precondition(format!(
-                "`{owner}` has set `{path}`, so the cluster cannot rotate it; use `runi cluster secret set {path}`"
+                "`{owner}` has set `{path}`, so the cluster cannot rotate it; use \
+                 `runi cluster secret set {path}`"
             )))
         }
         _ => Ok(()),

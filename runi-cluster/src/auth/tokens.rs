@@ -262,7 +262,8 @@ impl Auth {
                 .is_some_and(|(own, _)| own.id == id)
         {
             return Err(Status::failed_precondition(
-                "you use this token; get another one with `runi cluster auth add`, and revoke it with that",
+                "you use this token; get another one with `runi cluster auth add`, and revoke it \
+                 with that",
             ));
         }
 

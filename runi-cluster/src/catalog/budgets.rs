@@ -64,7 +64,8 @@ pub(crate) fn warning(
 ) -> Option<String> {
     (*warn > 0.0 && spent >= warn).then(|| {
         format!(
-            "the herd `{herd}` has reached `warn` of its budget for {month}; `runi cluster cost` shows more"
+            "the herd `{herd}` has reached `warn` of its budget for {month}; `runi cluster cost` \
+             shows more"
         )
     })
 }

@@ -337,7 +337,8 @@ pub(crate) fn check_annotation(name: &str, text: &str) -> Result<(), Status> {
         || !name.chars().all(is_allowed)
     {
         return Err(Status::invalid_argument(format!(
-            "the name of an annotation has up to {MAX_NAME} letters, digits, `-`, `_` and `.`, such as `known-issue`"
+            "the name of an annotation has up to {MAX_NAME} letters, digits, `-`, `_` and `.`, \
+             such as `known-issue`"
         )));
     }
     // Terminals would obey control characters.

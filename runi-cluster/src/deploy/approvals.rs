@@ -244,7 +244,8 @@ impl Approvals {
                 demands,
             ),
             false => ApprovalStatus::Missing(format!(
-                "the change waits for approvals: {}; others give them with `runi cluster approve {id}`",
+                "the change waits for approvals: {}; others give them with \
+                 `runi cluster approve {id}`",
                 missing.join(", ")
             )),
         })
@@ -414,7 +415,8 @@ impl Approvals {
             if is_own || readers.is_empty() {
                 if is_own {
                     reason = format!(
-                        "`{}` has written, uploaded or proposed this change, so somebody else has to approve it",
+                        "`{}` has written, uploaded or proposed this change, so somebody else \
+                         has to approve it",
                         caller.name
                     );
                 }

@@ -246,9 +246,15 @@ impl DeclaredState {
         );
 
         let obstacle = pipelines.iter().find_map(|pipeline| {
-            let plugin = pipeline.plugins().find(|plugin| matches!(plugin.program, runi_model::ir::PluginProgram::Command(_)))?;
-            let why = "is a program, and a cluster does not start programs; build it as a WebAssembly component";
-            Some(format!("`{}` uses the plugin `{}`, which {why}", pipeline.slug, plugin.name))
+            let plugin = pipeline.plugins().find(|plugin| {
+                matches!(plugin.program, runi_model::ir::PluginProgram::Command(_))
+            })?;
+            let why = "is a program, and a cluster does not start programs; build it as a \
+                 WebAssembly component";
+            Some(format!(
+                "`{}` uses the plugin `{}`, which {why}",
+                pipeline.slug, plugin.name
+            ))
         });
         Ok(Some(Self {
             deployment,
@@ -342,8 +348,9 @@ impl Deployment {
                 .any(|output| places.contains(&output.place))
         })?;
         Some(format!(
-            "the new stream `{name}` would start with its oldest records, and add them to the output of a stream that is gone; give it its old \
-             title, or, if it has other rows, first remove the old one alone with `runi apply --remove`"
+            "the new stream `{name}` would start with its oldest records, and add them to the \
+             output of a stream that is gone; give it its old title, or, if it has other rows, \
+             first remove the old one alone with `runi apply --remove`"
         ))
     }
 

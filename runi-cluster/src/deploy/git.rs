@@ -71,11 +71,13 @@ pub(crate) enum RepositoryError {
     #[error("a repository needs the name of its workspace, and an environment")]
     MissingTarget,
     #[error(
-        "the address of a repository looks like `https://github.com/acme/orders.git`; servers use no paths and no SSH"
+        "the address of a repository looks like `https://github.com/acme/orders.git`; servers \
+         use no paths and no SSH"
     )]
     UnsupportedUrl,
     #[error(
-        "the address must not contain credentials or a query; `--secret HERD/NAME` names a secret with a token"
+        "the address must not contain credentials or a query; `--secret HERD/NAME` names a \
+         secret with a token"
     )]
     CredentialsInUrl,
     #[error("write the address as `{0}`")]

@@ -296,7 +296,8 @@ impl ArtifactStore {
             })
         };
         if !deployment.scenarios.iter().all(is_like) {
-            let message = "with this value, a scenario needs other secrets or another schedule, or reads from other scenarios; change `Runi.toml` instead";
+            let message = "with this value, a scenario needs other secrets or another schedule, \
+                 or reads from other scenarios; change `Runi.toml` instead";
             return Err(Status::failed_precondition(message));
         }
         Ok(changed)
@@ -315,7 +316,8 @@ impl ArtifactStore {
         };
 
         let reject = |reason: &str| {
-            let next = "`runi cluster config list` shows the overrides, and `runi cluster config unset` ends one";
+            let next = "`runi cluster config list` shows the overrides, and \
+                 `runi cluster config unset` ends one";
             Status::failed_precondition(format!(
                 "an override does not fit this version: {reason}; {next}"
             ))
@@ -338,7 +340,8 @@ impl ArtifactStore {
             };
             if wanted.scenarios.iter().any(is_hidden) {
                 return Err(reject(
-                    "a scenario changes only while the override lasts, so the plan cannot show this",
+                    "a scenario changes only while the override lasts, so the plan cannot show \
+                     this",
                 ));
             }
         }

@@ -19,10 +19,12 @@ pub enum NodeError {
     #[error("other nodes cannot reach `{0}`; use `--listen 0.0.0.0:7411 --address HOST`")]
     UnreachableAddress(String),
 
-    #[error("the node with `{}` has left its cluster; `--join TOKEN` joins one again, and an empty directory bootstraps a new one", .0.display())]
+    #[error("the node with `{}` has left its cluster; `--join TOKEN` joins one again, and an \
+         empty directory bootstraps a new one", .0.display())]
     HasLeft(PathBuf),
 
-    #[error("`{}` belongs to a cluster already; use `runi cluster leave` first, or another `--state`", .0.display())]
+    #[error("`{}` belongs to a cluster already; use `runi cluster leave` first, or another \
+         `--state`", .0.display())]
     AlreadyJoined(PathBuf),
 
     #[error("`{}` belongs to no cluster; `--state` names another directory", .0.display())]
@@ -40,8 +42,8 @@ pub enum NodeError {
     /// Files are missing or corrupt. A server that forgot votes or log entries would break Raft's
     /// safety guarantees, so it must not start.
     #[error(
-        "`{}` cannot be used: {reason}; if other servers are there, use `runi cluster remove`, and \
-         join again with an empty directory; otherwise restore a backup",
+        "`{}` cannot be used: {reason}; if other servers are there, use `runi cluster remove`, \
+         and join again with an empty directory; otherwise restore a backup",
         directory.display()
     )]
     CorruptState { directory: PathBuf, reason: String },
@@ -54,7 +56,8 @@ pub enum NodeError {
     #[error("cannot leave the cluster: {}", .0.message())]
     LeaveRejected(tonic::Status),
 
-    #[error("cannot leave the cluster: {}; try again when `runi cluster status` shows that it works", .0.message())]
+    #[error("cannot leave the cluster: {}; try again when `runi cluster status` shows that it \
+         works", .0.message())]
     LeaveTimedOut(tonic::Status),
 
     /// The backup or the target directory cannot be used.

@@ -158,7 +158,10 @@ impl NodeRegistry {
         let join_token_key = join_token_key(&request.secret);
         let found = join_token_key.get_leased(&self.barn)?;
         let (join_token, invited, _) = found.ok_or_else(|| {
-            Status::permission_denied("the join token has expired, or was revoked; `runi cluster join-token` creates another one")
+            Status::permission_denied(
+                "the join token has expired, or was revoked; \
+                 `runi cluster join-token` creates another one",
+            )
         })?;
         check_join_request(request, &join_token)?;
 
@@ -166,7 +169,8 @@ impl NodeRegistry {
         let known = key.get(&self.barn)?.map(|(known, _)| known);
         let taken = || {
             let message = format!(
-                "the cluster already has a node `{0}`; use `--name`, or first `runi cluster remove {0}`",
+                "the cluster already has a node `{0}`; use `--name`, or first \
+                 `runi cluster remove {0}`",
                 request.name
             );
             Status::already_exists(message)
@@ -194,7 +198,8 @@ impl NodeRegistry {
             None => {
                 if let Some(other) = &join_token.used_by {
                     let message = format!(
-                        "`{other}` has used this token; `runi cluster join-token` creates one for each server"
+                        "`{other}` has used this token; `runi cluster join-token` creates one \
+                         for each server"
                     );
                     return Err(Status::permission_denied(message));
                 }

@@ -142,7 +142,8 @@ impl ErasureHolds {
         if let Some(hold) = self.0.get(&run.id) {
             if let Some(replay) = &hold.replay {
                 return Some(format!(
-                    "waits for the replay {replay}, which could add the person; `runi runs cancel {replay}` stops that one"
+                    "waits for the replay {replay}, which could add the person; \
+                     `runi runs cancel {replay}` stops that one"
                 ));
             }
             return (!hold.scenarios.is_disjoint(active)).then(|| {
@@ -172,6 +173,7 @@ fn doubt(run: &Run, nodes: &[AgentNode]) -> Option<String> {
     })?;
     let (agent, scenario) = (&lost.agent, &run.scenario);
     Some(format!(
-        "the lost agent `{agent}` may still publish rows of `{scenario}`; erase again when that node is off or back"
+        "the lost agent `{agent}` may still publish rows of `{scenario}`; erase again when that \
+         node is off or back"
     ))
 }

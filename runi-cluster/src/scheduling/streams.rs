@@ -299,7 +299,8 @@ impl StreamSupervision {
                 format!("; streams keep their {UNTIL}, so add a node")
             }
             Some((_, name)) => format!(
-                "; the stream `{name}` keeps its {UNTIL}, so raise `[quotas]`, or use `runi runs pause {name}`"
+                "; the stream `{name}` keeps its {UNTIL}, so raise `[quotas]`, or use \
+                 `runi runs pause {name}`"
             ),
             None => String::new(),
         }

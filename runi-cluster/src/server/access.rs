@@ -43,7 +43,8 @@ const FOR_ALL: &[&str] = &[
 fn removed(cluster: &Cluster) -> Status {
     match cluster.barn.is_leader() {
         true => Status::permission_denied(
-            "this node was removed from the cluster; to join again, it needs a token and an empty directory",
+            "this node was removed from the cluster; to join again, it needs a token and an \
+             empty directory",
         ),
         false => Status::unavailable("another server leads"),
     }
@@ -72,7 +73,8 @@ pub(crate) fn check(
     // itself.
     if cluster.barn.is_stale_replica() && path != metrics::PATH {
         return Err(Status::unavailable(
-            "the disk of this server is full, and it is not the leader; free some space, or call another one",
+            "the disk of this server is full, and it is not the leader; free some space, or call \
+             another one",
         ));
     }
 

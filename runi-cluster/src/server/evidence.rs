@@ -131,7 +131,11 @@ fn access_exhibits(cluster: &Cluster, question: &EvidenceQuery) -> Result<[Exhib
         &["account", "groups", "administrator", "provider", "blocked"],
         ONLY_NOW,
     );
-    accounts.gaps.push("People of an identity provider appear after their first login, with the groups of their last one.".to_owned());
+    accounts.gaps.push(
+        "People of an identity provider appear after their first login, with the \
+         groups of their last one."
+            .to_owned(),
+    );
     if question.herd.is_some() {
         accounts.gaps = vec![
             "Accounts belong to the whole cluster, so only an export without `--herd` has them."
@@ -207,9 +211,11 @@ fn release_exhibits(
         &columns,
         "Runi does not see reviews in the repository, or runs outside of the cluster.",
     );
-    releases
-            .gaps
-            .push("A commit that is marked as claimed is what the builder of the artifact says. The cluster has not seen it.".to_owned());
+    releases.gaps.push(
+        "A commit that is marked as claimed is what the builder of the artifact says. \
+                 The cluster has not seen it."
+            .to_owned(),
+    );
 
     if question.herd.is_some() {
         releases.gaps.push(
@@ -231,7 +237,10 @@ fn release_exhibits(
             .filter(|first| kept.len() >= KEPT_RELEASES && first.time > question.period.start)
         {
             let since = time(first.time);
-            releases.gaps.push(format!("Releases of `{workspace}` in `{environment}` before {since} are only in the audit log."));
+            releases.gaps.push(format!(
+                "Releases of `{workspace}` in `{environment}` before \
+                 {since} are only in the audit log."
+            ));
         }
 
         for release in kept
@@ -288,7 +297,8 @@ fn release_exhibits(
 
 /// `artifacts` maps each digest to the results of its verification checks.
 fn test_exhibit(artifacts: &BTreeMap<String, BTreeMap<String, String>>) -> Exhibit {
-    let gap = "The signer of an artifact vouches for its tests. The cluster runs them itself only for the branches that it follows.";
+    let gap = "The signer of an artifact vouches for its tests. The cluster runs them itself \
+         only for the branches that it follows.";
     let mut tests = exhibit(
         "tests",
         "Tests of released artifacts",
@@ -418,7 +428,8 @@ async fn personal_data(
         "output",
         "shows",
     ];
-    let gap = "Runi knows only the fields that contracts label, in the versions that run now and without overrides.";
+    let gap = "Runi knows only the fields that contracts label, in the versions that run now and \
+         without overrides.";
     let mut personal = exhibit("personal-data", "Personal fields", &columns, gap);
     personal.gaps.push(
         "`runi privacy` in each workspace has the purposes, the recipients and the retention."
@@ -452,9 +463,10 @@ async fn personal_data(
             }))
         };
         let Some(fields) = blocking(compile).await? else {
-            personal
-                    .gaps
-                    .push(format!("This version of Runi cannot compile `{workspace}` in `{environment}`, so its fields are missing."));
+            personal.gaps.push(format!(
+                "This version of Runi cannot compile `{workspace}` in \
+                         `{environment}`, so its fields are missing."
+            ));
             continue;
         };
 
@@ -522,9 +534,11 @@ fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
         "Runi knows accounts, but not who uses them.",
     );
 
-    let gap = "Calls without a valid token are not recorded, and only 100 refusals of an account in a minute.";
+    let gap = "Calls without a valid token are not recorded, and only 100 refusals of an account \
+         in a minute.";
     let mut refusals = exhibit("refusals", "Refused calls", &columns, gap);
-    let gap = "Calls that only read are not recorded. The hash proves something only if you compare it with one that you keep elsewhere.";
+    let gap = "Calls that only read are not recorded. The hash proves something only if you \
+         compare it with one that you keep elsewhere.";
     let mut others = exhibit(
         "audit",
         "Other records of the audit log",
@@ -539,7 +553,9 @@ fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
         exhibit("replays", "Replays", &columns[..3], gap),
     );
     erasures.gaps.push(
-        "No record names the person. Keep the id of the erasure with the request, and its report with what was not searched.".to_owned(),
+        "No record names the person. Keep the id of the erasure with the request, and its report \
+         with what was not searched."
+            .to_owned(),
     );
 
     for AuditRecord {
@@ -568,7 +584,8 @@ fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
     if let Some(first) = records.first().filter(|_| records.len() == MAX_RECORDS) {
         let since = time(first.time.unwrap_or_default());
         let gap = format!(
-            "An export has {MAX_RECORDS} records, so those before {since} are missing. Export a shorter period for them."
+            "An export has {MAX_RECORDS} records, so those before {since} are missing. Export a \
+             shorter period for them."
         );
         exhibits
             .iter_mut()

@@ -358,7 +358,8 @@ pub(crate) async fn leader(
             }
             _ => {
                 return Err(Status::unavailable(
-                    "the cluster has no leader at the moment: more than half of its servers have to be there",
+                    "the cluster has no leader at the moment: more than half of its servers have \
+                     to be there",
                 ));
             }
         }

@@ -13,7 +13,8 @@ pub(crate) const FORMAT: u32 = 1;
 /// Data that a newer version of Runi wrote.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{what} has the format {found} of a later version of Runi, and this version reads up to {FORMAT}; use the later version"
+    "{what} has the format {found} of a later version of Runi, and this version reads up to \
+     {FORMAT}; use the later version"
 )]
 pub struct NewerFormat {
     what: String,

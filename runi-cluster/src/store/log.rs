@@ -133,12 +133,15 @@ impl LogStore {
         config.wal.chunk_max_size = Some(FILE_SIZE);
         config.wal.flush_batch_wait = Some(BATCH_TIME);
         config.log_cache_capacity = Some(FILE_SIZE);
-        let entries = raft_log::RaftLog::open(Arc::new(config)).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => {
-                io::Error::new(error.kind(), "another process has locked this state; for another node on this host, add `--state DIR`")
-            }
-            _ => error,
-        })?;
+        let entries =
+            raft_log::RaftLog::open(Arc::new(config)).map_err(|error| match error.kind() {
+                io::ErrorKind::WouldBlock => io::Error::new(
+                    error.kind(),
+                    "another process has locked this state; for another \
+                     node on this host, add `--state DIR`",
+                ),
+                _ => error,
+            })?;
         Ok(Self {
             entries: Arc::new(Mutex::new(entries)),
             disk,

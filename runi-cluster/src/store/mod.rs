@@ -77,7 +77,8 @@ pub enum BarnError {
     Unavailable,
     /// Too few servers have free disk space. The change was not made.
     #[error(
-        "the cluster is read-only, because too few servers have room on their disks; `runi cluster status` names them"
+        "the cluster is read-only, because too few servers have room on their disks; \
+         `runi cluster status` names them"
     )]
     ReadOnly,
     /// A new replica needs more free space than its directory has.
@@ -394,7 +395,8 @@ impl Barn {
 
         loop {
             if let Some(earlier) = earlier.take_if(|_| wait > Duration::from_secs(3)) {
-                tracing::warn!(target: "runi::waiting", "a new address needs a majority; start the other servers, or this one at `{earlier}` again");
+                tracing::warn!(target: "runi::waiting", "a new address needs a majority; start the other \
+                     servers, or this one at `{earlier}` again");
             }
             if self
                 .servers()

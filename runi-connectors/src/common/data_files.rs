@@ -1,7 +1,8 @@
 //! Writes rows to staged files, one for each partition.
 //!
-//! Only a few partitions are open at a time, so that their number does not decide how much memory and how many file handles a run needs. The
-//! rows of all others wait in a few files, which are then divided in the same way.
+//! Only a few partitions are open at a time, so that their number does not decide how much memory
+//! and how many file handles a run needs. The rows of all others wait in a few files, which are
+//! then divided in the same way.
 
 use super::partition::{PartitionValues, partitions};
 use super::staging::StagingArea;
@@ -22,11 +23,12 @@ use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
-/// The number of partitions that are written at the same time. Each of them has a part of its rows in memory.
+/// The number of partitions that are written at the same time. Each of them has a part of its rows
+/// in memory.
 const AT_ONCE: usize = 16;
 
-/// The number of files for the rows of further partitions. With one file, the rows of 5,000 partitions would be written 150 times on
-/// average. With these, they wait 3 times.
+/// The number of files for the rows of further partitions. With one file, the rows of 5,000
+/// partitions would be written 150 times on average. With these, they wait 3 times.
 const WAITING: u64 = 8;
 
 /// The maximum length of a directory's name on most file systems, in bytes.
@@ -42,9 +44,11 @@ pub(crate) struct DataFiles {
     /// The positions of the columns whose values choose the partition.
     partitioned_by: Vec<usize>,
     open: BTreeMap<PartitionValues, OpenDataFile>,
-    /// The rows of further partitions, by a hash of the partition. They are written when the others are complete.
+    /// The rows of further partitions, by a hash of the partition. They are written when the others
+    /// are complete.
     waiting: BTreeMap<u64, OpenDataFile>,
-    /// How many files with waiting rows were read. It is a part of the hash, so that each of them is divided in another way.
+    /// How many files with waiting rows were read. It is a part of the hash, so that each of them
+    /// is divided in another way.
     round: u64,
 }
 
@@ -94,7 +98,8 @@ impl OpenDataFile {
 }
 
 impl DataFiles {
-    /// `fields` are all columns of the sink, and those in `partitioned_by` are not written to the files.
+    /// `fields` are all columns of the sink, and those in `partitioned_by` are not written to the
+    /// files.
     pub(crate) fn new(
         sink: &str,
         path: &Path,
@@ -166,7 +171,8 @@ impl DataFiles {
         Ok(())
     }
 
-    /// Completes the files and syncs them to the disk. They are sorted by partition, so that the batches do not decide their order.
+    /// Completes the files and syncs them to the disk. They are sorted by partition, so that the
+    /// batches do not decide their order.
     pub(crate) fn finish(
         mut self,
         staging: &mut StagingArea,
@@ -264,7 +270,8 @@ impl DataFiles {
         // The value may be sensitive.
         let column = directory.split('=').next().unwrap_or_default();
         let why = format!(
-            "a partition would be the directory `{column}=…`, whose name is too long; use a column with shorter values"
+            "a partition would be the directory `{column}=…`, whose name is too long; use a \
+             column with shorter values"
         );
         Err(StorageError::sink(&self.sink, why))
     }
@@ -305,7 +312,8 @@ impl DataFiles {
         matches!(self.encoding.location.format, StorageFormat::Parquet { .. })
     }
 
-    /// Rows of an encrypted sink are also encrypted while they wait. Those of other formats can have types that Parquet lacks.
+    /// Rows of an encrypted sink are also encrypted while they wait. Those of other formats can
+    /// have types that Parquet lacks.
     fn waiting_encoding(&self) -> FileEncoding {
         if self.is_parquet() {
             self.encoding.clone()

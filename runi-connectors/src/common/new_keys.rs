@@ -22,7 +22,8 @@ const AT_ONCE: usize = 4 << 20;
 /// Keys, each with the rank of its new row. They are hashes already, so a simple hasher is enough.
 pub(crate) type RankedKeySet = FxHashMap<u128, u64>;
 
-/// Keys that are searched in a table. Most rows have none of them, and a filter with one bit for each key says so faster than the map.
+/// Keys that are searched in a table. Most rows have none of them, and a filter with one bit for
+/// each key says so faster than the map.
 #[derive(Debug)]
 pub(crate) struct WantedKeys {
     keys: RankedKeySet,
@@ -67,7 +68,8 @@ pub(crate) struct NewKeys {
     columns: Vec<usize>,
     names: Vec<String>,
     fields: Vec<FieldRef>,
-    /// The column that decides whether a new row replaces one with the same key. It is the last of `fields`.
+    /// The column that decides whether a new row replaces one with the same key. It is the last of
+    /// `fields`.
     order: Option<usize>,
     identities: KeyIdentities,
     partitions: KeyPartitions,
@@ -84,7 +86,8 @@ impl fmt::Debug for NewKeys {
 }
 
 impl NewKeys {
-    /// `None` if the sink does not replace single rows. `fields` are the columns of the target, and `dir` is for temporary files.
+    /// `None` if the sink does not replace single rows. `fields` are the columns of the target, and
+    /// `dir` is for temporary files.
     pub(crate) fn new(
         spec: &SinkSpec<'_>,
         fields: &[FieldRef],

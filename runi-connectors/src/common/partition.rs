@@ -1,4 +1,5 @@
-//! Partitions of a table or of files: the rows with the same values in some columns, in directories such as `day=2026-01-05`.
+//! Partitions of a table or of files: the rows with the same values in some columns, in directories
+//! such as `day=2026-01-05`.
 
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::compute::cast;
@@ -18,7 +19,8 @@ impl PartitionValues {
         self.0.iter().any(|(name, _)| name == column)
     }
 
-    /// The directory with a `/` at the end, or an empty text. It has no other `/`, whatever the values are.
+    /// The directory with a `/` at the end, or an empty text. It has no other `/`, whatever the
+    /// values are.
     pub(crate) fn directory(&self) -> String {
         self.0
             .iter()
@@ -80,7 +82,8 @@ pub(crate) fn partitions(
             .any(str::is_empty)
         {
             let message = format!(
-                "column `{name}` has an empty text, which partitions cannot tell from null; add `@do {name} = nullif({name}, '')`"
+                "column `{name}` has an empty text, which partitions cannot tell from null; add \
+                 `@do {name} = nullif({name}, '')`"
             );
             return Err(ArrowError::InvalidArgumentError(message));
         }

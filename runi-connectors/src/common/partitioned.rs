@@ -1,7 +1,7 @@
 //! Files in a directory for each partition, such as `sales/day=2026-01-05/part-runi.parquet`.
 //!
-//! All partitions are one output with one lock, and one step of the publish journal. This step replaces one file after another, and then
-//! removes those that are outdated.
+//! All partitions are one output with one lock, and one step of the publish journal. This step
+//! replaces one file after another, and then removes those that are outdated.
 
 use super::data_files::DataFiles;
 use super::staging::StagingArea;
@@ -121,7 +121,8 @@ impl<P: Debug + 'static> PartitionedTarget<P> {
         if let Some(other) = other.filter(|_| self.keeps_others) {
             let other = other.join(", ");
             let why = format!(
-                "the directory is partitioned by `{other}`; write `partition=\"{other}\"`, or write to a new directory"
+                "the directory is partitioned by `{other}`; write `partition=\"{other}\"`, or \
+                 write to a new directory"
             );
             return Err(StorageError::sink(&self.sink, why));
         }
@@ -162,7 +163,8 @@ impl<P: Debug + 'static> SinkWriter<P> for OpenPartitions<P> {
                 format!("add `@do {column} = nullif({column}, '{}')`", hive::NULL),
             );
             let why = format!(
-                "column `{column}` has the text `{null}`, which partitions cannot tell from null; {help}"
+                "column `{column}` has the text `{null}`, which partitions cannot tell from \
+                 null; {help}"
             );
             return Err(StorageError::sink(&target.sink, why));
         }

@@ -1,4 +1,5 @@
-//! The file in the workspace in which the rows for a database, a topic or a plugin wait until they are published.
+//! The file in the workspace in which the rows for a database, a topic or a plugin wait until they
+//! are published.
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, FieldRef, Schema};
@@ -20,7 +21,8 @@ use std::sync::Arc;
 type PrepareCommit<P> =
     dyn FnMut(&CommittedOutput, &BatchIdentity) -> Result<P, StorageError> + Send;
 
-/// An output until it is published. Dropping it removes the staged rows, unless a publish journal needs them.
+/// An output until it is published. Dropping it removes the staged rows, unless a publish journal
+/// needs them.
 struct StagedFiles<P> {
     directory: TempDirectory,
     prepare: Box<PrepareCommit<P>>,
@@ -34,7 +36,8 @@ impl<P> Debug for StagedFiles<P> {
     }
 }
 
-/// A sink that writes its rows to a staged file in `directory`. The run log shows `address` instead of this file.
+/// A sink that writes its rows to a staged file in `directory`. The run log shows `address` instead
+/// of this file.
 pub(crate) fn sink<P: Debug + 'static>(
     writer: FormatWriter,
     directory: TempDirectory,
@@ -99,8 +102,8 @@ impl<P: Debug + 'static> StagedOutput<P> for FinishedRows<P> {
     }
 }
 
-/// Returns the writer of a new file, its directory, and its path from the workspace `root`. If the mode of the sink deletes rows, the last
-/// column is [`DELETED`].
+/// Returns the writer of a new file, its directory, and its path from the workspace `root`. If the
+/// mode of the sink deletes rows, the last column is [`DELETED`].
 pub(crate) fn create(
     spec: &SinkSpec<'_>,
     root: &Path,
@@ -153,7 +156,8 @@ pub(crate) fn create_named(
     Ok((writer, directory, display_path(&root, &path)))
 }
 
-/// Creates a file that only this user can read, because others may have no right to read the table or the topic.
+/// Creates a file that only this user can read, because others may have no right to read the table
+/// or the topic.
 fn create_private(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     #[cfg(unix)]
@@ -161,7 +165,8 @@ fn create_private(path: &Path) -> io::Result<File> {
     options.create_new(true).write(true).open(path)
 }
 
-/// Opens the file of an earlier run. `None` if it is gone or was changed. The journal is sealed, but the file is not.
+/// Opens the file of an earlier run. `None` if it is gone or was changed. The journal is sealed,
+/// but the file is not.
 pub(crate) fn unchanged(root: &Path, path: &str, digest: &str) -> io::Result<Option<File>> {
     let Some(mut file) = if_found(runi_state::path_without_links(root, path).and_then(File::open))?
     else {

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The lock of an output, and its files that no reader sees yet. Dropping it removes them, unless a publish journal needs them.
+/// The lock of an output, and its files that no reader sees yet. Dropping it removes them, unless a
+/// publish journal needs them.
 #[derive(Debug)]
 pub(crate) struct StagingArea {
     /// The workspace of the run.
@@ -92,7 +93,8 @@ impl StagingArea {
     /// Whether a publish journal needs the files from now on.
     pub(crate) fn keep(&mut self, is_needed: bool) {
         self.is_needed = is_needed;
-        // The table has accepted these files, or has refused them, or will do so when somebody completes the publish.
+        // The table has accepted these files, or has refused them, or will do so when somebody
+        // completes the publish.
         self.uploads = None;
     }
 
@@ -109,7 +111,8 @@ impl StagingArea {
     /// Creates an empty file.
     ///
     /// # Errors
-    /// [`StorageError::Interrupted`] after a signal: a table can have thousands of partitions, each with a file of its own.
+    /// [`StorageError::Interrupted`] after a signal: a table can have thousands of partitions, each
+    /// with a file of its own.
     pub(crate) fn create(&mut self) -> Result<(PathBuf, File), StorageError> {
         if self.interrupt.load(Relaxed) {
             return Err(StorageError::Interrupted);

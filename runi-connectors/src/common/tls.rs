@@ -1,4 +1,5 @@
-//! Encrypted connections. Except on this machine, they are the default, and the certificate of the server is always checked.
+//! Encrypted connections. Except on this machine, they are the default, and the certificate of the
+//! server is always checked.
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -8,8 +9,9 @@ use std::sync::Arc;
 use tokio_postgres_rustls::MakeRustlsConnect;
 use url::Url;
 
-/// Takes `sslmode` and `sslrootcert` out of an address, because the library only knows some of their values.
-/// Returns the certificates of the authorities to trust, or `None` if the connection is not encrypted.
+/// Takes `sslmode` and `sslrootcert` out of an address, because the library only knows some of
+/// their values. Returns the certificates of the authorities to trust, or `None` if the connection
+/// is not encrypted.
 pub(crate) fn authorities(url: &mut Url) -> io::Result<Option<Vec<CertificateDer<'static>>>> {
     let (mut mode, mut roots, mut others) = (None, None, Vec::new());
     for (name, value) in url.query_pairs() {

@@ -263,7 +263,7 @@ pub(crate) fn refusal(error: StorageError) -> Result<String, StorageError> {
 pub(crate) fn cascade_refusal(referencing: &str) -> String {
     format!(
         "this run deletes rows and inserts them again, so a foreign key with `on delete` would \
-         delete or change rows of the table `{referencing}`; write `mode=merge`, with a unique key \
-         of the table as the `@key` of the contract"
+         delete or change rows of the table `{referencing}`; write `mode=merge`, with a unique \
+         key of the table as the `@key` of the contract"
     )
 }

@@ -4,7 +4,8 @@ use runi_io::rows::DELETED;
 use runi_model::ir::{METADATA, VALID_FROM, VALID_TO};
 use runi_model::sql::quote_name;
 
-/// The `select` that computes all versions of the rows in the tables `old` and `new`. `columns` are those of the target.
+/// The `select` that computes all versions of the rows in the tables `old` and `new`. `columns` are
+/// those of the target.
 ///
 /// Its own columns begin with `$`, so that a field can have a name such as `rank`.
 pub(crate) fn versions_query(
@@ -34,7 +35,8 @@ pub(crate) fn versions_query(
         })
         .collect();
 
-    // A column that the sink does not write cannot make a new version, but it has made the ones in the table.
+    // A column that the sink does not write cannot make a new version, but it has made the ones in
+    // the table.
     let changed = |name: &&str| {
         let is_old = if is_written(name) {
             ""

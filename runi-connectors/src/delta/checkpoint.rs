@@ -19,11 +19,13 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::time::Duration;
 
-/// A commit reads the entries after the last checkpoint several times. So a table gets another checkpoint after this many versions.
+/// A commit reads the entries after the last checkpoint several times. So a table gets another
+/// checkpoint after this many versions.
 const SHORT_INTERVAL: u64 = 10;
 /// Such a checkpoint is deleted after this many versions, when no reader needs it any more.
 const SHORT_AGE: u64 = 10 * SHORT_INTERVAL;
-/// A file is short-lived if it was in the table for less than the time that the table keeps removed files, divided by this number.
+/// A file is short-lived if it was in the table for less than the time that the table keeps removed
+/// files, divided by this number.
 const SHORT_LIFE: u32 = 100;
 
 /// When a table gets checkpoints.
@@ -70,7 +72,8 @@ impl LogCheckpointPolicy {
         else {
             return Ok(());
         };
-        // Later versions need it if nothing earlier can replace it: the log may begin with it, and an erasure deletes earlier checkpoints.
+        // Later versions need it if nothing earlier can replace it: the log may begin with it, and
+        // an erasure deletes earlier checkpoints.
         let base = (old - old % self.interval)
             .checked_sub(1)
             .map_or_else(|| entry_name(0), checkpoint_name);
@@ -93,7 +96,8 @@ pub(super) async fn create_full(table: &DeltaTable, path: &Path) -> DeltaResult<
     sync(path, table.snapshot()?.version())
 }
 
-/// The library does not sync local files, and a table cannot be opened if its last checkpoint is empty.
+/// The library does not sync local files, and a table cannot be opened if its last checkpoint is
+/// empty.
 fn sync(table: &Path, version: u64) -> DeltaResult<()> {
     if remote_address(table).is_some() {
         return Ok(());
@@ -113,10 +117,11 @@ fn sync(table: &Path, version: u64) -> DeltaResult<()> {
         .map_err(|error| DeltaTableError::generic(error.to_string()))
 }
 
-/// Writes a checkpoint without the tombstones of short-lived files, of which a stream would collect millions.
+/// Writes a checkpoint without the tombstones of short-lived files, of which a stream would collect
+/// millions.
 ///
-/// A tombstone only tells `vacuum` when a file was removed. Without it, other programs use the time at which the file was written, and for a
-/// short-lived file this is nearly the same.
+/// A tombstone only tells `vacuum` when a file was removed. Without it, other programs use the time
+/// at which the file was written, and for a short-lived file this is nearly the same.
 async fn create_small(table: &DeltaTable, version: u64) -> DeltaResult<()> {
     let (log, short) = (
         table.log_store(),
@@ -170,7 +175,8 @@ fn state(table: &DeltaTable, version: u64) -> DeltaResult<(CheckpointWriter, Vec
     Ok((writer, batches))
 }
 
-/// The numbers of all [marks](super::idempotency) in a table. The library can only look one up by its name.
+/// The numbers of all [marks](super::idempotency) in a table. The library can only look one up by
+/// its name.
 pub(super) fn marks(table: &DeltaTable) -> DeltaResult<Vec<i64>> {
     let (_, batches) = state(table, table.snapshot()?.version())?;
     let numbers = batches.iter().filter_map(|batch| {
@@ -191,8 +197,8 @@ fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// How long the file of a tombstone was in the table, or its deletion vector if the file is still one of the table's `files`. `None` for
-/// other actions, and for files of other programs.
+/// How long the file of a tombstone was in the table, or its deletion vector if the file is still
+/// one of the table's `files`. `None` for other actions, and for files of other programs.
 fn life(actions: &RecordBatch, row: usize, files: &HashSet<String>) -> Option<Duration> {
     let removal = actions
         .column_by_name("remove")?

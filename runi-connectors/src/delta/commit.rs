@@ -1,7 +1,8 @@
 //! Writes the entries for the log of a Delta table.
 //!
-//! The library only writes their text. Its own commits are not used, because they are tried again after a conflict, and so an overwrite can
-//! keep rows that somebody else has added in the meantime.
+//! The library only writes their text. Its own commits are not used, because they are tried again
+//! after a conflict, and so an overwrite can keep rows that somebody else has added in the
+//! meantime.
 
 use super::DeltaSinkTable;
 use super::data_file::{NewFile, file_id, with_original_paths};
@@ -68,8 +69,8 @@ pub(super) enum CommitPurpose {
     Write,
     /// Small files become larger ones with the same rows.
     Compact,
-    /// Files are written again without the rows of a person. Readers that follow the log must not take the other rows for new ones, so
-    /// the entry says that no data changes.
+    /// Files are written again without the rows of a person. Readers that follow the log must not
+    /// take the other rows for new ones, so the entry says that no data changes.
     Erase,
     /// The table gets the rows of this earlier version.
     Restore(u64),
@@ -178,8 +179,9 @@ impl DeltaChange {
             || self.purpose != CommitPurpose::Write
     }
 
-    /// The next entry for the log of the table, and the last commit of this sink. `None` if the table has the rows already. `keys` are those
-    /// of the new rows, if they replace others with the same key.
+    /// The next entry for the log of the table, and the last commit of this sink. `None` if the
+    /// table has the rows already. `keys` are those of the new rows, if they replace others with
+    /// the same key.
     pub(super) async fn plan(
         &mut self,
         batch: &BatchIdentity,
@@ -220,8 +222,8 @@ impl DeltaChange {
             checkpoint == NO_CHECKPOINT || self.table.again,
         ) && is_undone(found, &self.marks, commit).await?
         {
-            let why = "another program has restored an earlier version of the table, but not its position; restore the same version again with \
-                       `runi table restore`";
+            let why = "another program has restored an earlier version of the table, but not its \
+                 position; restore the same version again with `runi table restore`";
             return Err(CommitError::Refused(why.to_owned()));
         }
         // After this commit, nobody would notice the restore.
@@ -238,8 +240,8 @@ impl DeltaChange {
                     && is_undone(found, &self.marks, commit).await?
                 {
                     return Err(CommitError::Refused(format!(
-                        "another program has restored an earlier version of the table, without the rows of this run; add them with \
-                         `--rerun={}`",
+                        "another program has restored an earlier version of the table, without \
+                         the rows of this run; add them with `--rerun={}`",
                         self.table.sink
                     )));
                 }
@@ -442,7 +444,8 @@ impl DeltaChange {
         &self,
         properties: CommitProperties,
     ) -> Result<DeltaLogEntry, CommitError> {
-        // The library knows the protocol that a new table with these columns needs, so let it create one in memory.
+        // The library knows the protocol that a new table with these columns needs, so let it
+        // create one in memory.
         let new = CreateBuilder::new().with_log_store(DeltaTable::new_in_memory().log_store());
         let new = new.with_partition_columns(&self.table.partitioned_by);
         let new = new
@@ -514,8 +517,8 @@ impl DeltaChange {
             + self.found_parts;
         if self.replaces.is_some_and(|earlier| found < earlier.files) && !self.table.again {
             return Err(CommitError::Refused(format!(
-                "the rows that the last run has added cannot be replaced, because somebody has rewritten the table; remove these rows and run \
-                 with `--rerun={}`",
+                "the rows that the last run has added cannot be replaced, because somebody has \
+                 rewritten the table; remove these rows and run with `--rerun={}`",
                 self.table.sink
             )));
         }

@@ -23,7 +23,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use uuid::Uuid;
 
-/// Groups of files that fit into one file of the size that the table wants. The files of a group are in the same partition.
+/// Groups of files that fit into one file of the size that the table wants. The files of a group
+/// are in the same partition.
 pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
     let limit = state.table_config().target_file_size().get();
     let mut partitions: BTreeMap<Vec<(String, Option<String>)>, Vec<ListedFile>> = BTreeMap::new();
@@ -53,7 +54,8 @@ pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
     groups
 }
 
-/// As [`groups`], without the old files that are larger than all later ones of their group together.
+/// As [`groups`], without the old files that are larger than all later ones of their group
+/// together.
 fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
     let newest = |group: Vec<ListedFile>| {
         let mut later: u64 = group.iter().map(|file| file.bytes).sum();
@@ -71,7 +73,8 @@ fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
 }
 
 impl DeltaSinkTable {
-    /// Writes the rows of a group to one file, with the columns of this table. With `last`, the file only names the parts of these commits.
+    /// Writes the rows of a group to one file, with the columns of this table. With `last`, the
+    /// file only names the parts of these commits.
     pub(super) fn combine(
         &self,
         group: &[ListedFile],
@@ -101,9 +104,11 @@ impl DeltaSinkTable {
     }
 }
 
-/// Combines the small files that a stream has added last. A thread writes the new files, so the stream can go on.
+/// Combines the small files that a stream has added last. A thread writes the new files, so the
+/// stream can go on.
 ///
-/// It leaves out the larger files, so that frequent compactions do not write the same rows again and again.
+/// It leaves out the larger files, so that frequent compactions do not write the same rows again
+/// and again.
 pub(crate) struct Compaction {
     table: ExistingTable,
     groups: Vec<Vec<ListedFile>>,

@@ -93,8 +93,9 @@ pub(super) fn add_action(file: &LogicalFileView) -> Add {
     }
 }
 
-/// Gives the removed files in a new entry the paths with which the log has added them. The library escapes other characters than some writers
-/// do, and readers compare the texts: for them, the file would stay in the table.
+/// Gives the removed files in a new entry the paths with which the log has added them. The library
+/// escapes other characters than some writers do, and readers compare the texts: for them, the file
+/// would stay in the table.
 pub(super) fn with_original_paths(entry: Vec<u8>, state: &DeltaTableState) -> DeltaResult<Vec<u8>> {
     let mut actions = actions(&entry, state.version() + 1)?;
     let mut paths: Vec<&mut Value> = actions

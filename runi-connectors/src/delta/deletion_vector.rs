@@ -1,7 +1,9 @@
 //! Deletion vectors: the rows of a data file that no longer belong to its Delta table.
 //!
-//! The format is in <https://github.com/delta-io/delta/blob/master/PROTOCOL.md#deletion-vector-format>. The reader of the library is not used,
-//! because it follows paths that leave the table, and reads a whole file again for each of its vectors.
+//! The format is in
+//! <https://github.com/delta-io/delta/blob/master/PROTOCOL.md#deletion-vector-format>. The reader
+//! of the library is not used, because it follows paths that leave the table, and reads a whole
+//! file again for each of its vectors.
 
 use deltalake_core::kernel::{DeletionVectorDescriptor, StorageType};
 use roaring::RoaringTreemap;
@@ -27,10 +29,12 @@ pub(crate) enum ReadError {
 }
 
 const DAMAGED: ReadError = ReadError::Invalid(
-    "is damaged; copy its file back from a backup, or go back to an earlier version with `runi table restore`",
+    "is damaged; copy its file back from a backup, or go back to an earlier version with \
+     `runi table restore`",
 );
 
-/// Reads the vector of a file with this number of `rows`. `open` gets a path in the table, and the number of bytes that it has at least.
+/// Reads the vector of a file with this number of `rows`. `open` gets a path in the table, and the
+/// number of bytes that it has at least.
 pub(crate) fn read_vector(
     vector: &DeletionVectorDescriptor,
     rows: i64,
@@ -93,7 +97,8 @@ fn stored(
     }
 }
 
-/// Returns the file that stores a vector, relative to the table. Returns `None` for inline vectors, absolute paths and invalid descriptors.
+/// Returns the file that stores a vector, relative to the table. Returns `None` for inline vectors,
+/// absolute paths and invalid descriptors.
 pub(crate) fn file_of(vector: &DeletionVectorDescriptor) -> Option<String> {
     let text = Some(&vector.path_or_inline_dv)
         .filter(|_| vector.storage_type == StorageType::UuidRelativePath)?;
@@ -138,7 +143,8 @@ impl VectorFile {
         file_name(self.id)
     }
 
-    /// Appends a vector. `None` if the file would be larger than the 2 GiB that the protocol allows.
+    /// Appends a vector. `None` if the file would be larger than the 2 GiB that the protocol
+    /// allows.
     pub(crate) fn add(
         &mut self,
         DeletedRows(mut rows): DeletedRows,

@@ -1,4 +1,5 @@
-//! Removes rows for good: from the newest version, from the files of earlier ones, and from the statistics in the log.
+//! Removes rows for good: from the newest version, from the files of earlier ones, and from the
+//! statistics in the log.
 
 use super::checkpoint::create_full;
 use super::commit::{CommitPurpose, DeltaChange};
@@ -68,7 +69,8 @@ impl ExistingTable {
         Ok(self.hits(&self.table.wait(self.load())?, filter)?.1)
     }
 
-    /// Each step can be repeated after a kill, because the old files go last. `check` is called before any of them is replaced.
+    /// Each step can be repeated after a kill, because the old files go last. `check` is called
+    /// before any of them is replaced.
     pub(crate) fn erase(
         &self,
         filter: &mut dyn ErasureFilter,
@@ -203,7 +205,8 @@ impl ExistingTable {
         Ok((hits, found))
     }
 
-    /// Writes the other rows of a file. The new file tells which commits they come from, even if none is left, so a day can still run again.
+    /// Writes the other rows of a file. The new file tells which commits they come from, even if
+    /// none is left, so a day can still run again.
     fn other_rows(
         &self,
         table: &DeltaTable,
@@ -237,8 +240,8 @@ impl ExistingTable {
         )))
     }
 
-    /// Deletes files that the newest version does not have. The log has the lowest and the highest values of each, so it forgets those of all
-    /// files that are gone.
+    /// Deletes files that the newest version does not have. The log has the lowest and the highest
+    /// values of each, so it forgets those of all files that are gone.
     async fn purge(&self, files: BTreeSet<String>) -> DeltaResult<()> {
         let table = self.load().await?;
         let current: BTreeSet<String> = list(table.snapshot()?)
@@ -295,7 +298,8 @@ impl ExistingTable {
                 .collect()
         };
         let earlier = checkpoints_before(table.snapshot()?.version());
-        // A checkpoint can have values that no entry has any more: the entry may have expired, or a killed erasure may have changed it.
+        // A checkpoint can have values that no entry has any more: the entry may have expired, or a
+        // killed erasure may have changed it.
         if !earlier.is_empty()
             && (has_forgotten || !files.is_empty() || !checkpoints_before(last_removal).is_empty())
         {
@@ -316,7 +320,8 @@ impl ExistingTable {
         Ok(())
     }
 
-    /// Leaves only the number of rows in the statistics of files that are gone. Returns whether the entry has changed.
+    /// Leaves only the number of rows in the statistics of files that are gone. Returns whether the
+    /// entry has changed.
     async fn forget(
         &self,
         table: &DeltaTable,
@@ -367,7 +372,8 @@ impl ExistingTable {
                 .put(&name.as_str().into(), text.into())
                 .await?;
         } else {
-            // The library would not sync the file. Other readers take the time of a version from it.
+            // The library would not sync the file. Other readers take the time of a version from
+            // it.
             let path = self.table.path.join(name);
             let written = path.metadata().and_then(|before| {
                 runi_state::write_file(&path, text.as_bytes())?;

@@ -16,16 +16,19 @@ pub(super) enum IncompatibleTable {
     #[error("column `{column}` of the table has `{key}`, which this sink cannot check")]
     ColumnRule { column: String, key: &'static str },
     #[error(
-        "`{from}` is now `{to}`, but a Delta table cannot rename its column `{from}`; keep the old name, or write to a new table"
+        "`{from}` is now `{to}`, but a Delta table cannot rename its column `{from}`; keep the \
+         old name, or write to a new table"
     )]
     RenamedColumn { from: String, to: String },
     #[error("the table has no partitions; remove `partition=`, or write to a new table")]
     NotPartitioned,
     #[error("the table is partitioned by {}; write `partition=\"{}\"`", quoted_list(columns), columns.join(", "))]
     OtherPartitions { columns: Vec<String> },
-    #[error("the columns do not match the table: {}; as the sink keeps rows of the table, change the contract, or write to a new table", differences.join("; "))]
+    #[error("the columns do not match the table: {}; as the sink keeps rows of the table, change \
+         the contract, or write to a new table", differences.join("; "))]
     Columns { differences: Vec<String> },
-    #[error("{}; write the table again with the wider types: `runi table widen '{path}' {contract} --yes`", differences.join("; "))]
+    #[error("{}; write the table again with the wider types: \
+         `runi table widen '{path}' {contract} --yes`", differences.join("; "))]
     NarrowerTypes {
         differences: Vec<String>,
         path: String,
@@ -45,7 +48,8 @@ pub(super) enum HistoryGap {
     #[error("has changed or deleted rows in version {0}")]
     RowsChanged(u64),
     #[error(
-        "has combined files in version {0}, and a vacuum has deleted them before this scenario read them"
+        "has combined files in version {0}, and a vacuum has deleted them before this scenario \
+         read them"
     )]
     Vacuumed(u64),
 }

@@ -1,6 +1,7 @@
 //! Deletes the oldest versions of a table while a stream writes to it.
 //!
-//! `vacuum` lists the table and reads its whole log. This only reads the entries that it deletes, so its cost does not grow with the table.
+//! `vacuum` lists the table and reads its whole log. This only reads the entries that it deletes,
+//! so its cost does not grow with the table.
 
 use super::data_file::file_id;
 use super::deletion_vector::file_of;
@@ -20,12 +21,14 @@ use runi_model::scalar::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// The default of `time_travel=` for a table that a stream creates. It is Delta's own time for removed files.
+/// The default of `time_travel=` for a table that a stream creates. It is Delta's own time for
+/// removed files.
 pub(super) const STREAM_TIME_TRAVEL: Duration = Duration {
     ms: 7 * 24 * 3_600_000,
 };
 
-/// One call deletes about this many versions at most. That is three times what a stream adds between two calls.
+/// One call deletes about this many versions at most. That is three times what a stream adds
+/// between two calls.
 const MOST_VERSIONS: u64 = 300;
 
 /// Sets how long a table keeps its log and its removed files.
@@ -46,7 +49,8 @@ pub(super) fn with_time_travel(
 }
 
 impl ExistingTable {
-    /// Deletes some of the versions that the table does not keep any more, and the files that only they need.
+    /// Deletes some of the versions that the table does not keep any more, and the files that only
+    /// they need.
     pub(crate) fn expire(&self) -> Result<(), StorageError> {
         // A restore must not bring a file back in the meantime.
         let _output_lock = self.output_lock()?;
@@ -82,7 +86,8 @@ async fn written(table: &DeltaTable, name: String) -> DeltaResult<Option<DateTim
     }
 }
 
-/// The oldest versions. The one after them has a checkpoint, and was written before the time that the table keeps.
+/// The oldest versions. The one after them has a checkpoint, and was written before the time that
+/// the table keeps.
 async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
     let (config, newest) = (
         table.snapshot()?.table_config(),
@@ -127,7 +132,8 @@ async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
     Ok(end.map(|end| oldest..end))
 }
 
-/// The files that these versions have removed or replaced, and that neither of the `kept` versions has. Files of other programs are left out.
+/// The files that these versions have removed or replaced, and that neither of the `kept` versions
+/// has. Files of other programs are left out.
 async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec<String>> {
     let log = kept[0].log_store();
     let read = |version| {

@@ -1,7 +1,8 @@
-//! What the log of a Delta table says about the values in a file, so that a file without needed rows is not opened.
+//! What the log of a Delta table says about the values in a file, so that a file without needed
+//! rows is not opened.
 //!
-//! The bounds of some writers are not exact: texts are cut off, times have only milliseconds, and decimals have been floats. `NaN` may be in
-//! no bound, so floats are not compared.
+//! The bounds of some writers are not exact: texts are cut off, times have only milliseconds, and
+//! decimals have been floats. `NaN` may be in no bound, so floats are not compared.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
@@ -27,7 +28,8 @@ pub(crate) struct FileStatistics {
     null_count: Map<String, Value>,
 }
 
-/// How the lowest and the highest value of a column compare with a constant. `None` if this is unknown.
+/// How the lowest and the highest value of a column compare with a constant. `None` if this is
+/// unknown.
 type BoundsOrdering = (Option<Ordering>, Option<Ordering>);
 
 impl FileStatistics {
@@ -38,7 +40,8 @@ impl FileStatistics {
             .unwrap_or_default()
     }
 
-    /// Whether the comparison may be true for a row of the file. `name` and `ty` are those of the column in the table.
+    /// Whether the comparison may be true for a row of the file. `name` and `ty` are those of the
+    /// column in the table.
     pub(crate) fn allow(&self, comparison: &ColumnComparison, name: &str, ty: &DataType) -> bool {
         let nulls = self.null_count.get(name).and_then(Value::as_u64);
         if nulls.is_some() && nulls == self.num_records {
@@ -62,7 +65,8 @@ impl FileStatistics {
             let Some(constant) = text(constant) else {
                 return (None, None);
             };
-            // If the constant begins with the highest text, this may have been cut off, and longer ones may be greater.
+            // If the constant begins with the highest text, this may have been cut off, and longer
+            // ones may be greater.
             let highest = highest
                 .and_then(Value::as_str)
                 .filter(|highest| !constant.starts_with(highest));
@@ -104,7 +108,8 @@ fn text(constant: &ArrayRef) -> Option<String> {
     Some(text.as_string::<i32>().value(0).to_owned())
 }
 
-/// A constant as a number that can be compared with those of a column of the type `ty`. `None` if they have another order.
+/// A constant as a number that can be compared with those of a column of the type `ty`. `None` if
+/// they have another order.
 fn number(constant: &ArrayRef, ty: &DataType) -> Option<f64> {
     let is_number = |ty: &DataType| ty.is_integer() || matches!(ty, DataType::Decimal128(..));
     let converted = match (ty, constant.data_type()) {

@@ -1,7 +1,8 @@
 //! Keeps all versions of the rows of a table.
 //!
-//! For each key of the new rows, all versions are computed again from those in the table and the new ones, in the order of the time from which
-//! they are valid. So it does not matter in which order the rows arrive, and the same rows again change nothing.
+//! For each key of the new rows, all versions are computed again from those in the table and the
+//! new ones, in the order of the time from which they are valid. So it does not matter in which
+//! order the rows arrive, and the same rows again change nothing.
 
 use super::DeltaSinkTable;
 use super::data_file::NewFile;
@@ -41,8 +42,8 @@ impl QueryPartition for OldFile {
 }
 
 impl DeltaSinkTable {
-    /// Writes all versions of the rows with new keys to staged files. `old` are the files that have some, and `new` has the new versions.
-    /// `columns` are those of the table after the commit.
+    /// Writes all versions of the rows with new keys to staged files. `old` are the files that have
+    /// some, and `new` has the new versions. `columns` are those of the table after the commit.
     pub(super) fn versions(
         &self,
         columns: &StructType,

@@ -1,7 +1,8 @@
 //! Marks the commits of a sink, so that rows that are already in a table are not added again.
 //!
-//! A Delta table keeps one number for each name of an application, and changes it atomically with a commit. It survives checkpoints and the
-//! clean-up of the log. A sink has three such numbers: for its last commit, what the run had read, and its scenario.
+//! A Delta table keeps one number for each name of an application, and changes it atomically with a
+//! commit. It survives checkpoints and the clean-up of the log. A sink has three such numbers: for
+//! its last commit, what the run had read, and its scenario.
 
 use deltalake_core::kernel::Transaction;
 use deltalake_core::{DeltaResult, DeltaTable};
@@ -26,7 +27,8 @@ pub(super) const UNDONE: i64 = 0;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct CommitMarks {
     name: String,
-    /// The name under which earlier versions of Runi have marked the commits. It depends on the name of the sink.
+    /// The name under which earlier versions of Runi have marked the commits. It depends on the
+    /// name of the sink.
     #[serde(default)]
     former: Option<String>,
     commit: i64,
@@ -72,13 +74,15 @@ impl LastCommits {
 
 impl CommitMarks {
     pub(super) fn new(batch: &BatchIdentity, sink: &str, id: Uuid, files: usize) -> Self {
-        // Rows without an identity have their own writer ID, because the next run compares its inputs with the last successful batch.
+        // Rows without an identity have their own writer ID, because the next run compares its
+        // inputs with the last successful batch.
         let kind = if batch.identity.is_some() {
             ""
         } else {
             "/other"
         };
-        // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
+        // A scenario has only one sink for a table. Its name is left out, because it can change
+        // with the order of the sinks.
         let [name, former] = ["", sink].map(|sink| {
             format!(
                 "{PREFIX}{}{kind}",
@@ -211,7 +215,8 @@ fn commit_number(id: Uuid) -> i64 {
     ((id.as_u128() as u64) << 2 >> 1) as i64
 }
 
-/// The first 63 bits of a digest. Only two successive batches are compared, so no more bits are necessary.
+/// The first 63 bits of a digest. Only two successive batches are compared, so no more bits are
+/// necessary.
 fn number(digest: &str) -> i64 {
     let hash = blake3::hash(digest.as_bytes());
     let first = hash

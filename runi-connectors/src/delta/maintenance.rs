@@ -1,4 +1,5 @@
-//! Looks after a table: lists its versions, combines small files, deletes old ones, and goes back to an earlier version.
+//! Looks after a table: lists its versions, combines small files, deletes old ones, and goes back
+//! to an earlier version.
 
 use super::commit::{CommitPurpose, DeltaChange};
 use super::compact::groups;
@@ -35,7 +36,8 @@ pub enum MaintenanceTask<'a> {
     Compact,
     /// Gives columns the wider types that this contract has for them.
     Widen(&'a Contract),
-    /// Deletes the files that only versions older than this need. `None` is the time that the table itself asks for, or 7 days.
+    /// Deletes the files that only versions older than this need. `None` is the time that the table
+    /// itself asks for, or 7 days.
     Vacuum(Option<Duration>),
     /// Goes back to an earlier version. This is a new version with the old rows.
     Restore(u64),
@@ -48,7 +50,8 @@ pub struct TableChange {
     pub version: u64,
     pub files_removed: u64,
     pub files_added: u64,
-    /// The size of the removed files. `None` if the table is in an object store and its log does not know them any more.
+    /// The size of the removed files. `None` if the table is in an object store and its log does
+    /// not know them any more.
     pub bytes_removed: Option<u64>,
     /// The runs whose rows the table does not have any more, oldest first.
     pub undone_runs: Vec<String>,
@@ -88,7 +91,8 @@ pub struct ExistingTable {
 }
 
 impl ExistingTable {
-    /// Opens the table in a directory, or at an address of an object store. `root` is the workspace. Set `interrupt` to stop a long task.
+    /// Opens the table in a directory, or at an address of an object store. `root` is the
+    /// workspace. Set `interrupt` to stop a long task.
     ///
     /// # Errors
     /// When there is no table, or its log cannot be read.
@@ -202,10 +206,12 @@ impl ExistingTable {
         planned.map_err(|error| self.failed(self.table.cannot_commit(error)))
     }
 
-    /// Does the task, and returns what has changed. If the process is killed, the next run completes or undoes the task.
+    /// Does the task, and returns what has changed. If the process is killed, the next run
+    /// completes or undoes the task.
     ///
     /// # Errors
-    /// As [`ExistingTable::preview`]. Also when a run writes to the table, or somebody else changes it at the same time.
+    /// As [`ExistingTable::preview`]. Also when a run writes to the table, or somebody else changes
+    /// it at the same time.
     pub fn carry_out(&self, task: MaintenanceTask<'_>) -> Result<TableChange, StorageError> {
         self.write(task).map_err(|error| self.failed(error))
     }

@@ -58,7 +58,8 @@ use widen::check_types;
 /// The context of errors that have nothing to do with the rows.
 const ACCESS: &str = "cannot access a Delta table";
 
-/// A table that a sink writes to. Its columns are compared with the table before any rows are written.
+/// A table that a sink writes to. Its columns are compared with the table before any rows are
+/// written.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DeltaSinkTable {
     /// The name of the sink.
@@ -239,7 +240,8 @@ fn has_metadata(field: &StructField, key: &str) -> bool {
     field.metadata().contains_key(key) || inside(field.data_type(), key)
 }
 
-/// Rejects a table that has a column under the old name of a field, because its rows would have null in the new column.
+/// Rejects a table that has a column under the old name of a field, because its rows would have
+/// null in the new column.
 fn check_names(spec: &SinkSpec<'_>, table: &StructType) -> Result<(), IncompatibleTable> {
     let is_old =
         |(from, to): &&(String, String)| table.field(from).is_some() && table.field(to).is_none();

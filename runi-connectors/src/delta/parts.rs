@@ -1,7 +1,8 @@
 //! The earlier files in a larger one.
 //!
-//! A run can replace the rows that an earlier run has added, because the names of their files contain the ID of the commit. When small files
-//! become a larger one, this file records which of its rows come from which commit.
+//! A run can replace the rows that an earlier run has added, because the names of their files
+//! contain the ID of the commit. When small files become a larger one, this file records which of
+//! its rows come from which commit.
 
 use super::DeltaSinkTable;
 use super::data_file::{NewFile, file_id};
@@ -29,12 +30,14 @@ impl CompactedPart {
     }
 }
 
-/// The parts of a file, in the order of its rows and without the deleted ones. It has one part if it has never been combined with others.
+/// The parts of a file, in the order of its rows and without the deleted ones. It has one part if
+/// it has never been combined with others.
 pub(super) fn parts(file: &OldFile) -> Vec<CompactedPart> {
     parts_without(file, &BooleanBuffer::new_unset(file.stored_rows()))
 }
 
-/// As [`parts`], also without the `erased` rows. These have no newer versions, so their parts can still be replaced.
+/// As [`parts`], also without the `erased` rows. These have no newer versions, so their parts can
+/// still be replaced.
 pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<CompactedPart> {
     let stored = noted(file.metadata())
         .unwrap_or_else(|| vec![CompactedPart(file_id(&file.name), file.stored_rows())]);
@@ -43,13 +46,15 @@ pub(super) fn parts_without(file: &OldFile, erased: &BooleanBuffer) -> Vec<Compa
         let deleted = file.deleted.count_in(start..start + rows);
         let erased = erased.slice(start, rows).count_set_bits();
         start += rows;
-        // A part that has lost rows cannot be replaced, because newer versions of these rows may be in other files.
+        // A part that has lost rows cannot be replaced, because newer versions of these rows may be
+        // in other files.
         CompactedPart(id.filter(|_| deleted == 0), rows - deleted - erased)
     });
     remaining.collect()
 }
 
-/// Joins the parts that no run can replace any more, because their commit is not the last one of its sink.
+/// Joins the parts that no run can replace any more, because their commit is not the last one of
+/// its sink.
 pub(super) fn join_final(parts: &mut Vec<CompactedPart>, last: &LastCommits) {
     parts
         .iter_mut()
@@ -90,7 +95,8 @@ pub(super) struct ReducedFiles {
 }
 
 impl DeltaSinkTable {
-    /// Finds the rows of an earlier commit in larger files, and writes the other rows of these files again.
+    /// Finds the rows of an earlier commit in larger files, and writes the other rows of these
+    /// files again.
     pub(super) fn without_parts(
         &self,
         state: &DeltaTableState,

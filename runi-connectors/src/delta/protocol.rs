@@ -60,8 +60,9 @@ fn with_features(
     )?)
 }
 
-/// A table as the library has to see it, to accept a commit. Tables with vectors usually name the feature `invariants`, for which the library
-/// wants its own query engine. This writer refuses tables that really have an invariant.
+/// A table as the library has to see it, to accept a commit. Tables with vectors usually name the
+/// feature `invariants`, for which the library wants its own query engine. This writer refuses
+/// tables that really have an invariant.
 pub(super) struct WithoutInvariants<'a> {
     state: &'a DeltaTableState,
     protocol: Protocol,

@@ -1,4 +1,5 @@
-//! Reads Delta tables. The log of a table lists its Parquet files, which are then read like all Parquet files.
+//! Reads Delta tables. The log of a table lists its Parquet files, which are then read like all
+//! Parquet files.
 
 use super::deletion_vector::{ReadError, read_vector};
 use super::error::HistoryGap;
@@ -29,7 +30,8 @@ struct DeltaLogSnapshot {
     /// The files of this version, sorted by path.
     files: Vec<ActiveFile>,
     column_mapping: bool,
-    /// Why the log does not tell which rows are new, as a phrase. `None` if it does, or if all rows are wanted.
+    /// Why the log does not tell which rows are new, as a phrase. `None` if it does, or if all rows
+    /// are wanted.
     no_new_rows: Option<HistoryGap>,
 }
 
@@ -52,7 +54,8 @@ struct DeltaSourceTable {
 /// Opens the newest version of a table.
 ///
 /// # Errors
-/// Fails if the table is missing or damaged, if it uses column mapping, or if the contract does not allow its drift.
+/// Fails if the table is missing or damaged, if it uses column mapping, or if the contract does not
+/// allow its drift.
 pub(crate) fn open(
     spec: &SourceSpec<'_>,
     options: &ReadOptions,
@@ -164,8 +167,9 @@ fn table(spec: &SourceSpec<'_>) -> Result<DeltaSourceTable, StorageError> {
 
     if let Some(why) = log.no_new_rows {
         return Err(bad(format!(
-            "{why}, so its new rows cannot be told apart; name a column that tells how new a row is, such as `since=updated_at`, or empty \
-             the target and read everything with `--rerun`"
+            "{why}, so its new rows cannot be told apart; name a column that tells how new a row \
+             is, such as `since=updated_at`, or empty the target and read everything with \
+             `--rerun`"
         )));
     }
     if log.column_mapping {
@@ -321,7 +325,8 @@ async fn new_files(
     Ok(Ok(files))
 }
 
-/// Reads the log of a table, and returns `None` if there is none. With `since`, the log only has the files that were added after this version.
+/// Reads the log of a table, and returns `None` if there is none. With `since`, the log only has
+/// the files that were added after this version.
 async fn read_log(
     root: &Path,
     since: Option<(u64, SystemTime)>,

@@ -1,5 +1,5 @@
-//! Removes the rows of a table that have the same key as a new row. Their files get a deletion vector, or are written
-//! again without them.
+//! Removes the rows of a table that have the same key as a new row. Their files get a deletion
+//! vector, or are written again without them.
 
 use super::DeltaSinkTable;
 use super::data_file::NewFile;
@@ -32,7 +32,8 @@ pub(super) struct ReplacedFiles {
 }
 
 impl DeltaSinkTable {
-    /// Removes the rows with these keys. Removes those rows from `new` of which the table has a newer version.
+    /// Removes the rows with these keys. Removes those rows from `new` of which the table has a
+    /// newer version.
     pub(super) fn replace(
         &self,
         state: &DeltaTableState,
@@ -76,7 +77,8 @@ impl DeltaSinkTable {
         })
     }
 
-    /// Writes the rows of the files that were not found to new files, with these columns and this metadata.
+    /// Writes the rows of the files that were not found to new files, with these columns and this
+    /// metadata.
     pub(super) fn write_rest<'a>(
         &self,
         files: impl IntoIterator<Item = &'a OldFile>,
@@ -120,7 +122,8 @@ impl DeltaSinkTable {
     }
 }
 
-/// The files that keep some rows. Small ones of the same partition are put together, because otherwise each merge would add a file for good.
+/// The files that keep some rows. Small ones of the same partition are put together, because
+/// otherwise each merge would add a file for good.
 fn groups<'a>(files: impl IntoIterator<Item = &'a OldFile>) -> Vec<Vec<&'a OldFile>> {
     let mut groups: Vec<Vec<&OldFile>> = Vec::new();
     // The group that still has room, and its size.
@@ -139,7 +142,8 @@ fn groups<'a>(files: impl IntoIterator<Item = &'a OldFile>) -> Vec<Vec<&'a OldFi
     groups
 }
 
-/// Writes the rows of these files that were not found, which must be in the same partition. Returns the number of bytes.
+/// Writes the rows of these files that were not found, which must be in the same partition. Returns
+/// the number of bytes.
 pub(super) fn write_rows(
     files: &[&OldFile],
     schema: &SchemaRef,

@@ -44,7 +44,8 @@ impl RestoreActions {
                 return Err(error.into());
             }
             let why = format!(
-                "its log does not have version {version} any more; `runi table history` lists the versions that it has"
+                "its log does not have version {version} any more; `runi table history` lists \
+                 the versions that it has"
             );
             return Err(CommitError::Refused(why));
         }
@@ -89,8 +90,8 @@ impl RestoreActions {
                     .await
             {
                 return Err(CommitError::Refused(format!(
-                    "it does not know any more what had been read at version {version}; choose a later version, or for a stream one with the \
-                     operation `optimize`"
+                    "it does not know any more what had been read at version {version}; choose a \
+                     later version, or for a stream one with the operation `optimize`"
                 )));
             }
             marks.push(Transaction::new(name, number.unwrap_or(UNDONE)));
@@ -106,7 +107,8 @@ impl RestoreActions {
     }
 }
 
-/// Whether another program has gone back to a version before this commit. Unlike [`RestoreActions`], it keeps the marks of the sink.
+/// Whether another program has gone back to a version before this commit. Unlike
+/// [`RestoreActions`], it keeps the marks of the sink.
 pub(super) async fn is_undone(
     table: &DeltaTable,
     marks: &CommitMarks,
@@ -130,7 +132,8 @@ pub(super) async fn is_undone(
     )
 }
 
-/// Fails if another program has undone the last run. The notes of its interval would still say that it is done.
+/// Fails if another program has undone the last run. The notes of its interval would still say that
+/// it is done.
 pub(crate) fn check_restores(target: &StateTarget<'_>) -> Result<(), StorageError> {
     let path = &target.location.path;
     let found = ask(target, path, |table| async move {
@@ -148,19 +151,23 @@ pub(super) async fn foreign_restore(table: &DeltaTable, path: &str) -> DeltaResu
     Ok(restored_before(table, is_own).await?.map(|to| {
         let version = to.map_or_else(|| "VERSION".to_owned(), |version| version.to_string());
         format!(
-            "another program has restored an earlier version of the table, but its intervals still count as done; restore the same version \
-             again with `runi table restore {path} --to {version} --yes`, or keep later changes, and run all lost intervals with `--rerun=SINK`"
+            "another program has restored an earlier version of the table, but its intervals \
+             still count as done; restore the same version again with \
+             `runi table restore {path} --to {version} --yes`, or keep later changes, and run \
+             all lost intervals with `--rerun=SINK`"
         )
     }))
 }
 
-/// Finds a restore that has undone the last entry for which `is_commit` holds. The result has its version, unless it went back to a time.
+/// Finds a restore that has undone the last entry for which `is_commit` holds. The result has its
+/// version, unless it went back to a time.
 async fn restored_before(
     table: &DeltaTable,
     is_commit: impl Fn(&str) -> bool,
 ) -> DeltaResult<Option<Option<u64>>> {
     let latest = table.snapshot()?.version();
-    // The version from which the rows of the table come. A restore that another one has undone does not count.
+    // The version from which the rows of the table come. A restore that another one has undone does
+    // not count.
     let mut origin = Some(latest);
     for version in (0..=latest).rev() {
         // The log may no longer have old entries.
@@ -226,7 +233,8 @@ async fn check_files(table: &DeltaTable, files: &[Add], version: u64) -> Result<
         {
             Err(ObjectStoreError::NotFound { .. }) => {
                 let why = format!(
-                    "the file `{file}` of version {version} does not exist any more, perhaps because of a vacuum"
+                    "the file `{file}` of version {version} does not exist any more, perhaps \
+                     because of a vacuum"
                 );
                 return Err(CommitError::Refused(why));
             }

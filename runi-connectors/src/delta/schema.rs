@@ -3,8 +3,9 @@
 use super::error::IncompatibleTable;
 use deltalake_core::kernel::{StructField, StructType};
 
-/// The new columns of a table, if a sink with the columns `ours` changes them. If the sink replaces all rows, its columns replace those of the
-/// table. Otherwise, it can add columns that may be null, or leave them out. Without a contract, all added columns may be null.
+/// The new columns of a table, if a sink with the columns `ours` changes them. If the sink replaces
+/// all rows, its columns replace those of the table. Otherwise, it can add columns that may be
+/// null, or leave them out. Without a contract, all added columns may be null.
 ///
 /// # Errors
 /// When the rows that the table keeps do not fit.

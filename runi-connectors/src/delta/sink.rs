@@ -81,8 +81,8 @@ pub(crate) fn open(
     }))
 }
 
-/// A commit is a hard link, so that two writers cannot make the same one. Without this check, a file system without links would refuse it
-/// only when the other outputs are already published.
+/// A commit is a hard link, so that two writers cannot make the same one. Without this check, a
+/// file system without links would refuse it only when the other outputs are already published.
 fn check_links(target: &Path, staging: &mut StagingArea) -> Result<(), StorageError> {
     let ((file, _), (link, _)) = (staging.create()?, staging.create()?);
     remove(&link)?;

@@ -1,6 +1,7 @@
 //! Stores the checkpoint of a sink in a Delta table.
 //!
-//! The log can only keep a number. So each sink checkpoint is a file that is written before the commit, and the number names the one that counts.
+//! The log can only keep a number. So each sink checkpoint is a file that is written before the
+//! commit, and the number names the one that counts.
 
 use super::idempotency::PREFIX;
 use super::log::{io_error, load, message, unloaded};
@@ -139,7 +140,8 @@ pub(crate) fn stored_checkpoint(
 
     found.transpose().map_err(|name| {
         let why = format!(
-            "the table lacks its file `{name}`, which tells what has been read; delete the tables of the scenario to load them anew"
+            "the table lacks its file `{name}`, which tells what has been read; delete the \
+             tables of the scenario to load them anew"
         );
         StorageError::sink(sink, why)
     })

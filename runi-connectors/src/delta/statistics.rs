@@ -49,7 +49,8 @@ fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// The lowest or the highest value as JSON. `None` if there is none, or if the protocol has no form for it.
+/// The lowest or the highest value as JSON. `None` if there is none, or if the protocol has no form
+/// for it.
 fn extreme(values: &ArrayRef, is_highest: bool) -> Option<String> {
     let order = SortOptions {
         descending: is_highest,

@@ -1,4 +1,5 @@
-//! Publishes a commit: moves its rows into the table, and creates the next entry of the log, if this entry does not exist yet.
+//! Publishes a commit: moves its rows into the table, and creates the next entry of the log, if
+//! this entry does not exist yet.
 
 use super::checkpoint::LogCheckpointPolicy;
 use super::commit::{CommitError, DeltaChange, DeltaLogEntry};
@@ -37,7 +38,8 @@ pub(crate) struct TableStep {
 
 const CHANGED: &str = "was not written: somebody else changed it while the run published";
 
-/// The state of a table whose next entry was created by somebody else, perhaps by this commit itself.
+/// The state of a table whose next entry was created by somebody else, perhaps by this commit
+/// itself.
 enum ConflictState {
     /// With the version of the commit.
     Committed(u64),
@@ -189,7 +191,8 @@ impl TableStep {
         Ok(())
     }
 
-    /// Adds the commit to the log, unless this has already been done, or the table does not accept it any more.
+    /// Adds the commit to the log, unless this has already been done, or the table does not accept
+    /// it any more.
     pub(crate) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         let (storage, files) = (storage(self.table()), self.change.placed());
         let (mut version, mut is_next) = (self.version, self.follows_the_log(&*storage)?);
@@ -243,8 +246,8 @@ impl TableStep {
         }
     }
 
-    /// Syncs the commit with this version, and creates a checkpoint if it is time for one. The commit is valid without a checkpoint, so
-    /// errors of the checkpoint are only logged.
+    /// Syncs the commit with this version, and creates a checkpoint if it is time for one. The
+    /// commit is valid without a checkpoint, so errors of the checkpoint are only logged.
     fn complete(
         &self,
         storage: &dyn TableStorage,
@@ -297,7 +300,8 @@ impl TableStep {
         } else {
             match self.change.entry(found.as_ref()).await {
                 Ok(entry) => ConflictState::Next(entry),
-                // The reason would be that somebody else has rewritten the table, but this has just happened.
+                // The reason would be that somebody else has rewritten the table, but this has just
+                // happened.
                 Err(CommitError::Refused(_)) if self.change.replaces_rows() => {
                     ConflictState::Refused(CHANGED.to_owned())
                 }
@@ -312,7 +316,8 @@ impl TableStep {
         })
     }
 
-    /// The version of this commit, if its entry is still in the log. Somebody else may have added others since.
+    /// The version of this commit, if its entry is still in the log. Somebody else may have added
+    /// others since.
     async fn committed(&self, found: Option<&DeltaTable>, next: u64) -> DeltaResult<Option<u64>> {
         let Some(found) = found else { return Ok(None) };
         for version in self.version..next {

@@ -18,7 +18,8 @@ pub(super) const RETENTION: [&str; 2] = [
     "delta.deletedFileRetentionDuration",
 ];
 
-/// Fails if the table asks to keep its versions for a time that the library cannot read. It would use its default, which may be shorter.
+/// Fails if the table asks to keep its versions for a time that the library cannot read. It would
+/// use its default, which may be shorter.
 pub(super) fn check_retention(table: &DeltaTable) -> DeltaResult<()> {
     let (config, properties) = (
         table.snapshot()?.table_config(),
@@ -37,7 +38,8 @@ pub(super) fn check_retention(table: &DeltaTable) -> DeltaResult<()> {
     Ok(())
 }
 
-/// The files that no version needs which was current within the time `keep`. `None` is the time that the table itself asks for.
+/// The files that no version needs which was current within the time `keep`. `None` is the time
+/// that the table itself asks for.
 pub(super) async fn outdated(
     table: &DeltaTable,
     keep: Option<Duration>,
@@ -82,8 +84,8 @@ pub(super) async fn outdated(
     Ok(files)
 }
 
-/// The files that were part of the table after this time. The library would delete a vector by the time at which it was written, and a data
-/// file by the time at which it got its first vector.
+/// The files that were part of the table after this time. The library would delete a vector by the
+/// time at which it was written, and a data file by the time at which it got its first vector.
 async fn removed_since(table: &DeltaTable, time: DateTime<Utc>) -> DeltaResult<ReferencedFiles> {
     let mut files = ReferencedFiles::default();
     for version in (0..=table.snapshot()?.version()).rev() {

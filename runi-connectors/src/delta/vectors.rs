@@ -21,7 +21,8 @@ const PROPERTY: &str = "delta.enableDeletionVectors";
 
 const FEATURE: &str = "deletionVectors";
 
-/// A file is written again when more than one of this many rows is deleted, so that readers do not waste much time.
+/// A file is written again when more than one of this many rows is deleted, so that readers do not
+/// waste much time.
 const DELETED_SHARE: usize = 4;
 
 /// The new vectors of a commit.
@@ -57,8 +58,9 @@ impl DeletionVectors {
     }
 }
 
-/// Statistics that say that the lowest or the highest value may be in a deleted row. `None` if they lack the number of rows, which the protocol
-/// demands. This edits the text, because a parser would round decimals.
+/// Statistics that say that the lowest or the highest value may be in a deleted row. `None` if they
+/// lack the number of rows, which the protocol demands. This edits the text, because a parser would
+/// round decimals.
 fn with_wide_bounds(text: &str, rows: usize) -> Option<String> {
     let parse = |text: &str| serde_json::from_str::<Map<String, Value>>(text).ok();
     let edited = match parse(text)?.contains_key("tightBounds") {
@@ -73,7 +75,8 @@ fn with_wide_bounds(text: &str, rows: usize) -> Option<String> {
 }
 
 impl DeltaSinkTable {
-    /// Writes vectors for the rows that were found in these files. Leaves out the files that should be written again.
+    /// Writes vectors for the rows that were found in these files. Leaves out the files that should
+    /// be written again.
     pub(super) fn vectors(
         &self,
         state: &DeltaTableState,

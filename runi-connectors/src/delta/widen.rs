@@ -1,7 +1,7 @@
 //! Gives the columns of a table wider types.
 //!
-//! The protocol has a feature for tables whose files have earlier types, but many programs cannot read such tables. So all files are written
-//! again.
+//! The protocol has a feature for tables whose files have earlier types, but many programs cannot
+//! read such tables. So all files are written again.
 
 use super::DeltaSinkTable;
 use super::commit::CommitError;
@@ -50,7 +50,8 @@ impl DeltaSinkTable {
             .find(|column| self.partitioned_by.contains(column))
         {
             return Err(refused(format!(
-                "`{column}` divides the table into partitions, so it keeps its type; write to a new table"
+                "`{column}` divides the table into partitions, so it keeps its type; write to a \
+                 new table"
             )));
         }
 

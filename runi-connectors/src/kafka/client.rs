@@ -93,7 +93,8 @@ pub(super) struct KafkaCluster {
     pub(super) brokers: KafkaUrl,
     /// It has the password.
     config: ClientConfig,
-    /// It never fetches messages, because a question would wait behind each fetch on the same connection.
+    /// It never fetches messages, because a question would wait behind each fetch on the same
+    /// connection.
     asker: BaseConsumer<ClientEvents>,
     pub(super) producer: Mutex<Option<BaseProducer<ClientEvents>>>,
     pub(super) registry: Option<Arc<SchemaRegistry>>,
@@ -117,8 +118,9 @@ impl KafkaCluster {
     ) -> Result<Self, StorageError> {
         if (brokers.tls || brokers.sasl != "plain") && !cfg!(feature = "kafka-tls") {
             let message = format!(
-                "the connection `{connection}` uses TLS or SCRAM, which this build lacks; in Runi's \
-                 source directory, run `cargo install --locked --path runi-cli --features kafka-tls`"
+                "the connection `{connection}` uses TLS or SCRAM, which this build lacks; in \
+                 Runi's source directory, run \
+                 `cargo install --locked --path runi-cli --features kafka-tls`"
             );
             return Err(StorageError::environment(NO_TLS.id, message));
         }
@@ -198,7 +200,8 @@ impl KafkaCluster {
         let connection = &self.connection;
         if let Some(why) = denial.or_else(|| lacks_right.map(|code| code.to_string())) {
             let message = format!(
-                "the brokers of `{connection}` deny access: {why}; correct the user or its password, or give it the right"
+                "the brokers of `{connection}` deny access: {why}; correct the user or its \
+                 password, or give it the right"
             );
             return StorageError::environment(ACCESS_DENIED.id, message);
         }
@@ -206,7 +209,8 @@ impl KafkaCluster {
             .or_else(|| code.map(|code| code.to_string()))
             .unwrap_or_else(|| "they do not answer".to_owned());
         let message = format!(
-            "cannot use the brokers of `{connection}`: {why}; correct its `url` in `Runi.toml`, or {LATER}"
+            "cannot use the brokers of `{connection}`: {why}; correct its `url` in `Runi.toml`, \
+             or {LATER}"
         );
         StorageError::environment(BROKERS_UNREACHABLE.id, message)
     }
@@ -314,7 +318,8 @@ impl KafkaCluster {
                 .iter()
                 .try_for_each(|partition| list.add_partition_offset(topic, *partition, bound))?;
 
-            // The protocol has special times for both bounds, so one request to each broker is enough.
+            // The protocol has special times for both bounds, so one request to each broker is
+            // enough.
             let answer = self.asker.offsets_for_times(list, timeout)?;
             let elements = answer.elements();
             let offsets = elements.iter().map(|element| {

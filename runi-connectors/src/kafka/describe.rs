@@ -16,7 +16,8 @@ impl KafkaConnector {
         self.cluster(connection)?.topics()
     }
 
-    /// The place of a topic, with the format of its newest schema. Without a schema, this is JSON. `None` if the name is invalid.
+    /// The place of a topic, with the format of its newest schema. Without a schema, this is JSON.
+    /// `None` if the name is invalid.
     ///
     /// # Errors
     /// When the environment has no such connection, or its registry cannot be used.
@@ -36,10 +37,12 @@ impl KafkaConnector {
         .at(&self.cluster(connection)?.brokers, topic))
     }
 
-    /// The newest schema of a topic. If it has none for Avro or Protobuf, its oldest `rows` JSON objects.
+    /// The newest schema of a topic. If it has none for Avro or Protobuf, its oldest `rows` JSON
+    /// objects.
     ///
     /// # Errors
-    /// As [`KafkaConnector::topics`] and [`KafkaConnector::location`], and when the topic does not exist.
+    /// As [`KafkaConnector::topics`] and [`KafkaConnector::location`], and when the topic does not
+    /// exist.
     pub fn describe(
         &self,
         connection: &str,

@@ -1,4 +1,5 @@
-//! A consumer that fetches ahead in all partitions, and hands out the messages of one range at a time.
+//! A consumer that fetches ahead in all partitions, and hands out the messages of one range at a
+//! time.
 
 use super::client::{ClientEvents, KafkaCluster, RESTART, ReportedErrors};
 use super::decode::FetchedMessages;
@@ -16,7 +17,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const SETTINGS: &[(&str, &str)] = &[
-    // librdkafka needs a group to assign partitions. The consumer does not join it, and commits nothing.
+    // librdkafka needs a group to assign partitions. The consumer does not join it, and commits
+    // nothing.
     ("group.id", "runi"),
     ("enable.auto.commit", "false"),
     ("enable.auto.offset.store", "false"),
@@ -53,7 +55,8 @@ struct PartitionCursor {
 }
 
 impl MessageFetcher {
-    /// Uses `earlier` again if it has stopped where the ranges start, so that the messages which it has fetched ahead are not lost.
+    /// Uses `earlier` again if it has stopped where the ranges start, so that the messages which it
+    /// has fetched ahead are not lost.
     pub(super) fn at(
         cluster: &Arc<KafkaCluster>,
         topic: &str,
@@ -116,10 +119,12 @@ impl MessageFetcher {
         })
     }
 
-    /// Adds the next messages of their partition, until they are full or the range ends. Returns the offset at which the next ones start.
+    /// Adds the next messages of their partition, until they are full or the range ends. Returns
+    /// the offset at which the next ones start.
     ///
-    /// A range need not have a message at its end, because compaction has removed it, or because the offset belongs to a transaction. Then a
-    /// later message or the end of the partition proves that the range is complete.
+    /// A range need not have a message at its end, because compaction has removed it, or because
+    /// the offset belongs to a transaction. Then a later message or the end of the partition proves
+    /// that the range is complete.
     pub(super) fn fill(
         &mut self,
         messages: &mut FetchedMessages,
@@ -171,13 +176,15 @@ impl MessageFetcher {
                     ) =>
                 {
                     let message = format!(
-                        "partition {partition} of the topic `{topic}` does not have the offset {} any more, so messages would be missing; \
-                         `runi run --accept-gaps` goes on with what the topic has now",
+                        "partition {partition} of the topic `{topic}` does not have the offset \
+                         {} any more, so messages would be missing; `runi run --accept-gaps` \
+                         goes on with what the topic has now",
                         cursor.next
                     );
                     return Err(StorageError::environment(OFFSETS_GONE.id, message));
                 }
-                // librdkafka repeats what may work later. After other errors, it could skip messages.
+                // librdkafka repeats what may work later. After other errors, it could skip
+                // messages.
                 Some(Err(error)) => return Err(cluster.failure(Some(&error), events)),
                 None => {
                     while consumer.poll(Duration::ZERO).is_some() {}

@@ -1,7 +1,7 @@
 //! Topics of Kafka.
 //!
-//! Runi keeps track of the offsets itself, and never joins a consumer group. A sink stages its messages in a file, and produces them when
-//! the run publishes.
+//! Runi keeps track of the offsets itself, and never joins a consumer group. A sink stages its
+//! messages in a file, and produces them when the run publishes.
 
 mod client;
 mod decode;
@@ -93,7 +93,8 @@ impl KafkaConnector {
         Ok(new)
     }
 
-    /// The brokers and the name of the topic at an address. A secret only goes to the servers of its own connection.
+    /// The brokers and the name of the topic at an address. A secret only goes to the servers of
+    /// its own connection.
     fn find<'a>(
         &self,
         connection: &str,

@@ -1,4 +1,5 @@
-//! Produces staged messages, at least once: if this is interrupted, the next run produces all of them again.
+//! Produces staged messages, at least once: if this is interrupted, the next run produces all of
+//! them again.
 
 use super::KafkaConnector;
 use super::client::{ClientEvents, ReportedErrors};

@@ -1,4 +1,5 @@
-//! Reads ranges of offsets, one partition after the other. So the same ranges always result in the same pieces.
+//! Reads ranges of offsets, one partition after the other. So the same ranges always result in the
+//! same pieces.
 
 use super::client::KafkaCluster;
 use super::decode::{FetchedMessages, MessageDecoder};
@@ -68,7 +69,8 @@ impl TopicLog {
             .unwrap_or_default()
     }
 
-    /// Reads all that the topic has now, or that it had when another open reader started. As in a file, the first messages tell the drift.
+    /// Reads all that the topic has now, or that it had when another open reader started. As in a
+    /// file, the first messages tell the drift.
     pub(super) fn read_all(
         &self,
         spec: &SourceSpec<'_>,
@@ -211,7 +213,8 @@ struct SnapshotPass {
     log: TopicLog,
     snapshot: Arc<TopicSnapshot>,
     left: PartitionOffsets,
-    /// Only from the first message to the last one. An error drops it, so that the next read starts anew.
+    /// Only from the first message to the last one. An error drops it, so that the next read starts
+    /// anew.
     fetcher: Option<MessageFetcher>,
     /// Each piece starts as a copy of this.
     empty: FetchedMessages,

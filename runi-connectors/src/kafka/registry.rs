@@ -21,7 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// The most schemas that one schema may refer to, also through others.
 const MAX_REFERENCES: usize = 256;
 
-/// The codes for a subject, a version and an ID that do not exist. Any web server can send the status 404.
+/// The codes for a subject, a version and an ID that do not exist. Any web server can send the
+/// status 404.
 const NOT_FOUND: [u32; 3] = [40401, 40402, 40403];
 
 /// The codes for a schema that is incompatible or invalid.
@@ -120,7 +121,8 @@ impl SchemaRegistry {
         self.schema(&["subjects", &subject(topic), "versions", "latest"])
     }
 
-    /// Adds a schema for the values of a topic, and returns its ID. The inner error tells why it cannot be added.
+    /// Adds a schema for the values of a topic, and returns its ID. The inner error tells why it
+    /// cannot be added.
     pub(super) fn register(
         &self,
         topic: &str,
@@ -282,7 +284,8 @@ impl SchemaRegistry {
 
     fn failure(&self, why: impl fmt::Display) -> StorageError {
         let message = format!(
-            "cannot use the schema registry `{}`: {why}; correct `registry` in `Runi.toml`, or {LATER}",
+            "cannot use the schema registry `{}`: {why}; correct `registry` in `Runi.toml`, or \
+             {LATER}",
             self.url
         );
         StorageError::environment(REGISTRY_FAILED.id, message)
@@ -297,11 +300,13 @@ fn subject(topic: &str) -> String {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum IncompatibleSchema {
     #[error(
-        "`{name}` has another position than in the schema of `{subject}`; add new columns at the end"
+        "`{name}` has another position than in the schema of `{subject}`; add new columns at the \
+         end"
     )]
     MovedField { name: String, subject: String },
     #[error(
-        "the registry refuses its schema for `{subject}`: {message}; keep the earlier columns, or use a new topic"
+        "the registry refuses its schema for `{subject}`: {message}; keep the earlier columns, \
+         or use a new topic"
     )]
     Rejected { subject: String, message: String },
 }

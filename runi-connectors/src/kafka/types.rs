@@ -21,7 +21,8 @@ pub enum TopicDescription {
     Json(Vec<u8>),
     /// The newest schema, after those that it refers to.
     Avro(Vec<String>),
-    /// The newest schema, the full name of its first message, and the path and the text of each file that it may import.
+    /// The newest schema, the full name of its first message, and the path and the text of each
+    /// file that it may import.
     Protobuf {
         text: String,
         message: Option<String>,

@@ -26,7 +26,8 @@ pub(super) fn open(
     if cluster.partitions(name)?.is_none() {
         let server = cluster.brokers.servers.first().map_or("", String::as_str);
         let why = format!(
-            "the topic does not exist; create it with `kafka-topics.sh --bootstrap-server {server} --create --topic {name}`"
+            "the topic does not exist; create it with \
+             `kafka-topics.sh --bootstrap-server {server} --create --topic {name}`"
         );
         return Err(StorageError::io("write", address)(std::io::Error::other(
             why,

@@ -1,4 +1,5 @@
-//! Partitions on the local disk. They are staged in their directory, so each file is published by a rename.
+//! Partitions on the local disk. They are staged in their directory, so each file is published by a
+//! rename.
 
 use super::LocalStep;
 use super::file::FileStep;
@@ -40,7 +41,8 @@ impl LocalDirectory {
             } else {
                 found.is_dir()
             }) {
-                let why = "a partition needs this name, but a link or another kind of file has it; move that away";
+                let why = "a partition needs this name, but a link or another kind of file has \
+                     it; move that away";
                 return Err(StorageError::io("write", path)(io::Error::new(
                     io::ErrorKind::AlreadyExists,
                     why,
@@ -50,7 +52,8 @@ impl LocalDirectory {
         self.check_rights(staged, target)
     }
 
-    /// Checks that the nearest directory of `target` can be changed. This process has created `own`.
+    /// Checks that the nearest directory of `target` can be changed. This process has created
+    /// `own`.
     fn check_rights(&self, own: &Path, target: &Path) -> Result<(), StorageError> {
         #[cfg(unix)]
         super::permissions::check_create(
@@ -116,7 +119,8 @@ impl DirectoryStep {
             .try_for_each(|file| file.relocate(from, to))
     }
 
-    /// Publishes the files that are still staged, and then removes the outdated ones that nobody has changed since.
+    /// Publishes the files that are still staged, and then removes the outdated ones that nobody
+    /// has changed since.
     pub(crate) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         // A row may have moved to another partition since, and would be in both.
         for file in &self.files {

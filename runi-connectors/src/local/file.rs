@@ -54,16 +54,17 @@ impl FileStep {
         Ok(now != self.before && now != Some(self.new) && self.staged.exists())
     }
 
-    /// Replaces the target, unless this has already been done, or the target was changed since [`FileStep::new`]. The caller syncs the
-    /// directory.
+    /// Replaces the target, unless this has already been done, or the target was changed since
+    /// [`FileStep::new`]. The caller syncs the directory.
     pub(crate) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         let now = FileId::of(&self.target)?;
         if now == Some(self.new) {
             return Ok(CommitOutcome::Published);
         }
         if FileId::of(&self.staged)?.is_none() {
-            // A publish moves the staged file, and leaves its directory until the run log has the run. So if the directory is there, the
-            // output was published, and somebody has moved or replaced it since.
+            // A publish moves the staged file, and leaves its directory until the run log has the
+            // run. So if the directory is there, the output was published, and somebody has moved
+            // or replaced it since.
             let was_published = now != self.before
                 || self.before.is_none() && self.staged.parent().is_some_and(Path::exists);
             return Ok(if was_published {

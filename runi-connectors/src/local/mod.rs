@@ -195,7 +195,8 @@ impl MarkerStore for LocalConnector {
 #[derive(Debug)]
 struct LocalFileWriter {
     writer: FormatWriter,
-    /// Whether the last column of a batch tells which rows are left out, because they only remove others.
+    /// Whether the last column of a batch tells which rows are left out, because they only remove
+    /// others.
     drops_deleted: bool,
     staged: PathBuf,
     staging: StagingArea,

@@ -1,4 +1,5 @@
-//! Rights that a publish needs. They are checked before the decision, because afterwards a run can only go forward.
+//! Rights that a publish needs. They are checked before the decision, because afterwards a run can
+//! only go forward.
 
 use runi_io::StorageError;
 use std::fs::Metadata;

@@ -4,7 +4,8 @@ use runi_io::LATER;
 use runi_model::error::with_causes;
 use std::io::{self, ErrorKind};
 
-const LOGIN: &str = "check that its credentials, such as `AWS_ACCESS_KEY_ID`, have not expired and permit this, and run again";
+const LOGIN: &str = "check that its credentials, such as `AWS_ACCESS_KEY_ID`, have not expired \
+     and permit this, and run again";
 
 pub(super) fn explained(error: object_store::Error) -> io::Error {
     let text = with_causes(&error);
@@ -22,7 +23,8 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
     if request.contains("URL scheme is not allowed") {
         return Some(io::Error::new(
             ErrorKind::InvalidInput,
-            "the address of the store is not encrypted; use `https://`, or set `AWS_ALLOW_HTTP=true`",
+            "the address of the store is not encrypted; use `https://`, or set \
+             `AWS_ALLOW_HTTP=true`",
         ));
     }
 
@@ -72,7 +74,8 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
             io::Error::other(format!("the store has failed ({answer}); {LATER}"))
         }
         _ => io::Error::other(format!(
-            "the store refuses the request ({answer}); check the address and the settings of the store"
+            "the store refuses the request ({answer}); check the address and the settings of the \
+             store"
         )),
     })
 }

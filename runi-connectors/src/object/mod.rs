@@ -1,7 +1,8 @@
-//! Object stores: Amazon S3 and compatible ones, Google Cloud Storage and Azure, and files on web servers.
+//! Object stores: Amazon S3 and compatible ones, Google Cloud Storage and Azure, and files on web
+//! servers.
 //!
-//! The variables of the environment that begin with `AWS_`, `GOOGLE_` or `AZURE_` configure the stores, as for other tools. What
-//! [`configure_stores`] has set counts more.
+//! The variables of the environment that begin with `AWS_`, `GOOGLE_` or `AZURE_` configure the
+//! stores, as for other tools. What [`configure_stores`] has set counts more.
 
 mod errors;
 mod partitions;
@@ -51,7 +52,8 @@ pub struct StoreSettings {
     pub root: PathBuf,
 }
 
-/// The settings of this process, and the buckets that it has used. Each bucket has one client, because logging in can take as long as a request.
+/// The settings of this process, and the buckets that it has used. Each bucket has one client,
+/// because logging in can take as long as a request.
 #[derive(Default)]
 struct ObjectStores {
     settings: StoreSettings,
@@ -69,8 +71,8 @@ pub fn configure_stores(settings: StoreSettings) {
 }
 
 impl StoreSettings {
-    /// The settings with the values of their secrets. A secret that nobody has defined is left out, so that the variable of the environment
-    /// counts.
+    /// The settings with the values of their secrets. A secret that nobody has defined is left out,
+    /// so that the variable of the environment counts.
     fn resolved(&self) -> Result<Vec<(String, String)>, StorageError> {
         let mut found = Vec::new();
         for (name, value) in &self.values {
@@ -221,7 +223,8 @@ pub(crate) fn store(address: &str) -> Result<(Arc<dyn ObjectStore>, Path), Stora
     {
         let name = name.to_ascii_uppercase();
         return Err(failed(format!(
-            "the setting `{name}` is not valid in a request; look for a line break, a blank or a missing `https://`"
+            "the setting `{name}` is not valid in a request; look for a line break, a blank or a \
+             missing `https://`"
         )));
     }
     // The library prefers the token of the run, which every run in a cluster has.
@@ -273,8 +276,9 @@ fn is_sendable(name: &str, value: &str) -> bool {
     }
 }
 
-/// As `object_store::parse_url_opts`, but all connections belong to one runtime. Otherwise, a request could get a connection whose runtime is
-/// busy, or waits for this very request, and would stall until its time is over.
+/// As `object_store::parse_url_opts`, but all connections belong to one runtime. Otherwise, a
+/// request could get a connection whose runtime is busy, or waits for this very request, and would
+/// stall until its time is over.
 fn connect(
     url: &Url,
     settings: impl Iterator<Item = (String, String)>,

@@ -93,7 +93,8 @@ impl PartitionStore<ObjectCommit> for ObjectPrefix {
 }
 
 impl PrefixPlan {
-    /// Publishes the objects that are still staged, and then removes the outdated ones that nobody has changed since.
+    /// Publishes the objects that are still staged, and then removes the outdated ones that nobody
+    /// has changed since.
     pub(super) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         // A row may have moved to another partition since, and would be in both.
         if for_all(&self.objects, UploadPlan::is_overtaken)?.contains(&true) {
@@ -114,7 +115,8 @@ impl PrefixPlan {
     }
 }
 
-/// Works on several items at the same time, because most of the time is needed to wait for the store. The results keep their order.
+/// Works on several items at the same time, because most of the time is needed to wait for the
+/// store. The results keep their order.
 fn for_all<T: Sync, R: Send>(
     items: &[T],
     work: impl Fn(&T) -> Result<R, StorageError> + Sync,

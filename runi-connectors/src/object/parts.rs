@@ -1,4 +1,5 @@
-//! Reads an object in parts. When somebody reads from start to end, the next part is requested before it is needed.
+//! Reads an object in parts. When somebody reads from start to end, the next part is requested
+//! before it is needed.
 
 use super::errors::explained;
 use bytes::Bytes;

@@ -15,7 +15,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// The clock of a store can be behind, and S3 reports when a large upload started, not when it ended.
+/// The clock of a store can be behind, and S3 reports when a large upload started, not when it
+/// ended.
 const TOLERANCE: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
@@ -170,7 +171,8 @@ impl Blob for TableObject {
 
     fn is_unchanged(&self) -> bool {
         let ObjectContent { store, path, .. } = self.content.clone();
-        // In a listing, Azure leaves out the quotes of the tag, and other stores give the time in milliseconds.
+        // In a listing, Azure leaves out the quotes of the tag, and other stores give the time in
+        // milliseconds.
         let tag = |meta: &ObjectMeta| {
             meta.e_tag
                 .as_ref()

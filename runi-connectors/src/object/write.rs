@@ -1,4 +1,5 @@
-//! Writes objects. The rows are first stored under a name that no reader looks for, and then copied in the store, which is atomic.
+//! Writes objects. The rows are first stored under a name that no reader looks for, and then copied
+//! in the store, which is atomic.
 
 use super::{ObjectCommit, store, wait};
 use arrow::array::RecordBatch;
@@ -53,7 +54,8 @@ struct StagedObject {
     copy: StagedCopy,
 }
 
-/// The rows of an object under a temporary name. Dropping it removes them, unless a publish journal needs them.
+/// The rows of an object under a temporary name. Dropping it removes them, unless a publish journal
+/// needs them.
 #[derive(Debug)]
 pub(super) struct StagedCopy {
     plan: UploadPlan,
@@ -125,7 +127,8 @@ impl SinkWriter<ObjectCommit> for ObjectWriter {
 }
 
 impl StagedCopy {
-    /// Uploads the rows for `address` to a hidden object below the address `directory`. It has no extension, so no pattern finds it.
+    /// Uploads the rows for `address` to a hidden object below the address `directory`. It has no
+    /// extension, so no pattern finds it.
     pub(super) fn upload(address: &str, directory: &str, rows: File) -> Result<Self, StorageError> {
         let id = Uuid::now_v7().to_string();
         let (store, staged) = store(&format!("{directory}/.runi/{id}"))?;
@@ -247,7 +250,8 @@ impl UploadPlan {
         remove_object(&self.address, object(&self.address, &self.staged)?)
     }
 
-    /// Copies the staged object to its address, unless this has already been done, or somebody else has written there.
+    /// Copies the staged object to its address, unless this has already been done, or somebody else
+    /// has written there.
     pub(super) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         let now = version(&self.address)?;
         let is_done = now
@@ -274,7 +278,8 @@ impl UploadPlan {
     }
 }
 
-/// Copies an object. One with more than `limit` bytes passes through this machine. Readers see it only when it is complete, too.
+/// Copies an object. One with more than `limit` bytes passes through this machine. Readers see it
+/// only when it is complete, too.
 async fn copy(
     store: Arc<dyn ObjectStore>,
     from: Path,

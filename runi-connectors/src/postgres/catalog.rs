@@ -30,16 +30,18 @@ pub(super) const UNDERLYING_RELATIONS: &str = "
 
 /// A table or a view.
 pub(super) struct PgRelation {
-    /// Whether `copy` does the same as `insert`. It ignores rules, and the server refuses it for most views and for row-level security.
+    /// Whether `copy` does the same as `insert`. It ignores rules, and the server refuses it for
+    /// most views and for row-level security.
     pub(super) takes_copy: bool,
     pub(super) columns: Vec<TableColumn>,
-    /// The columns of each unique index. An index of a table does not count for the tables that inherit from it.
+    /// The columns of each unique index. An index of a table does not count for the tables that
+    /// inherit from it.
     pub(super) unique: Vec<Vec<String>>,
 }
 
 impl PgRelation {
-    /// Adds the column [`DELETED_FIELD`] if only the contract has it, and returns whether it did. So the contract of a stream also reads the
-    /// table as a whole.
+    /// Adds the column [`DELETED_FIELD`] if only the contract has it, and returns whether it did.
+    /// So the contract of a stream also reads the table as a whole.
     pub(super) fn add_deleted(&mut self, spec: &SourceSpec<'_>) -> bool {
         let place = |name: &str| {
             spec.contract?
@@ -157,8 +159,8 @@ impl TableColumn {
         ["text", "varchar", "json", "jsonb", "uuid"].contains(&self.base.as_str())
     }
 
-    /// Whether different values are still different when they have the type `ty`. Several texts can be the same number, and several nulls do not
-    /// violate a unique index.
+    /// Whether different values are still different when they have the type `ty`. Several texts can
+    /// be the same number, and several nulls do not violate a unique index.
     pub(super) fn keeps_apart(&self, ty: &DataType) -> bool {
         let is_same = match self.sent(ty).1 {
             CopyEncoding::Integer | CopyEncoding::Boolean | CopyEncoding::Date => true,
@@ -167,7 +169,8 @@ impl TableColumn {
         is_same && self.is_required
     }
 
-    /// The condition for rows that the scenario needs. `None` if the database would compare other values than Runi.
+    /// The condition for rows that the scenario needs. `None` if the database would compare other
+    /// values than Runi.
     pub(super) fn condition(&self, comparison: &ColumnComparison) -> Option<String> {
         let ty = match (self.base.as_str(), comparison.value.data_type()) {
             ("int2" | "int4" | "int8", ty) if ty.is_signed_integer() => "int8",
@@ -234,10 +237,12 @@ pub(super) fn exists(session: &PgSession, name: &str) -> Result<bool, StorageErr
         .is_empty())
 }
 
-/// The size of the rows of a table in bytes, and the number of its blocks, which can be read one after another. Both are 0 for a view.
+/// The size of the rows of a table in bytes, and the number of its blocks, which can be read one
+/// after another. Both are 0 for a view.
 pub(super) fn size(session: &PgSession, table: &PgTableName) -> Result<(u64, u64), StorageError> {
     let found = session.query(
-        "select coalesce(pg_relation_size(oid), 0), current_setting('block_size')::int8 from pg_class where oid = to_regclass($1) and relkind in ('r', 'm')",
+        "select coalesce(pg_relation_size(oid), 0), current_setting('block_size')::int8 from \
+         pg_class where oid = to_regclass($1) and relkind in ('r', 'm')",
         &[&table.to_string()],
     )?;
     let Some(found) = found.first() else {
@@ -260,7 +265,8 @@ pub(super) fn find(
 ) -> Result<Option<PgRelation>, StorageError> {
     let name = table.to_string();
     let found = session.query(
-        "select relkind in ('r', 'p') and not relhasrules and not row_security_active(oid) from pg_class where oid = to_regclass($1)",
+        "select relkind in ('r', 'p') and not relhasrules and not row_security_active(oid) from \
+         pg_class where oid = to_regclass($1)",
         &[&name],
     )?;
     let Some(found) = found.first() else {
@@ -268,22 +274,24 @@ pub(super) fn find(
     };
 
     let columns = session.query(
-        "select attname::text as name, format_type(atttypid, atttypmod) as type, coalesce(base.typname, own.typname)::text as base, \
-           own.typcategory::text as category, attnotnull as required, attgenerated <> '' as generated, \
-           atthasdef or attidentity <> '' as has_default, \
-           (with recursive layers(id, depth) as (select atttypid, 0 union all \
-             select case typtype when 'd' then typbasetype else typelem end, depth + 1 \
-             from layers join pg_type on oid = id where typtype = 'd' or typcategory = 'A') \
-            select typname::text from layers join pg_type on oid = id order by depth desc limit 1) as scalar \
-         from pg_attribute join pg_type own on own.oid = atttypid left join pg_type base on base.oid = own.typbasetype \
-         where attrelid = to_regclass($1) and attnum > 0 and not attisdropped order by attnum",
+        "select attname::text as name, format_type(atttypid, atttypmod) as type, \
+         coalesce(base.typname, own.typname)::text as base, own.typcategory::text as category, \
+         attnotnull as required, attgenerated <> '' as generated, atthasdef or attidentity <> '' \
+         as has_default, (with recursive layers(id, depth) as (select atttypid, 0 union all \
+         select case typtype when 'd' then typbasetype else typelem end, depth + 1 from layers \
+         join pg_type on oid = id where typtype = 'd' or typcategory = 'A') select typname::text \
+         from layers join pg_type on oid = id order by depth desc limit 1) as scalar from \
+         pg_attribute join pg_type own on own.oid = atttypid left join pg_type base on base.oid \
+         = own.typbasetype where attrelid = to_regclass($1) and attnum > 0 and not attisdropped \
+         order by attnum",
         &[&name],
     )?;
 
     let unique = session.query(
-        "select array(select attname::text from pg_attribute where attrelid = indrelid and attnum = any(indkey::int2[])) from pg_index \
-         join pg_class on pg_class.oid = indrelid where indrelid = to_regclass($1) and indisunique and indisvalid and indpred is null \
-         and indexprs is null and (relkind = 'p' or not relhassubclass)",
+        "select array(select attname::text from pg_attribute where attrelid = indrelid and \
+         attnum = any(indkey::int2[])) from pg_index join pg_class on pg_class.oid = indrelid \
+         where indrelid = to_regclass($1) and indisunique and indisvalid and indpred is null and \
+         indexprs is null and (relkind = 'p' or not relhassubclass)",
         &[&name],
     )?;
 

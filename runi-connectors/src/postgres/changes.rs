@@ -1,7 +1,7 @@
 //! Brings staged rows into their table.
 //!
-//! If the rows are only added, `copy` writes them to the table itself. Otherwise, it writes them to a temporary table, and statements take
-//! them from there.
+//! If the rows are only added, `copy` writes them to the table itself. Otherwise, it writes them to
+//! a temporary table, and statements take them from there.
 
 use super::PgTableName;
 use super::catalog::{PgRelation, UNDERLYING_RELATIONS};
@@ -208,7 +208,9 @@ impl PgChanges<'_> {
             };
             let why = match session.query(losses, &[]) {
                 Ok(found) if found.is_empty() => continue,
-                Ok(_) => "the table would round or shorten a value; change the type of its column, or cast the value".to_owned(),
+                Ok(_) => "the table would round or shorten a value; change the type of its \
+                     column, or cast the value"
+                    .to_owned(),
                 Err(error) => refusal(error)?,
             };
             return Err(session.refuses(format!("column `{}`: {why}", column.name)));
@@ -295,15 +297,17 @@ impl PgChanges<'_> {
                 let versions = versions_query(&names, by, &|name| self.writes(name));
                 vec![
                     format!(
-                        "create temp table {VERSIONS} on commit drop as with old as (select {old} from {table} t where exists (select from {ROWS} s \
-                         where {same_key})), new as (select {}, s.{} from {ROWS} s), {}",
+                        "create temp table {VERSIONS} on commit drop as with old as (select \
+                         {old} from {table} t where exists (select from {ROWS} s where \
+                         {same_key})), new as (select {}, s.{} from {ROWS} s), {}",
                         new.join(", "),
                         quote_name(DELETED),
                         versions.trim_start_matches("with ")
                     ),
                     format!("delete from {table} t using {ROWS} s where {same_key}"),
                     format!(
-                        "insert into {table} ({all}) overriding system value select {all} from {VERSIONS} order by {VALID_FROM}"
+                        "insert into {table} ({all}) overriding system value select {all} from \
+                         {VERSIONS} order by {VALID_FROM}"
                     ),
                     format!("drop table {VERSIONS}"),
                 ]
@@ -355,7 +359,8 @@ impl PgChanges<'_> {
         )
     }
 
-    /// Changes rows in place, because other tables may refer to them, and leaves out those that stay the same.
+    /// Changes rows in place, because other tables may refer to them, and leaves out those that
+    /// stay the same.
     fn merge(&self, same_key: &str, not_newer: &str) -> String {
         let table = self.table;
         let deleted = format!("s.{}", quote_name(DELETED));
@@ -393,8 +398,9 @@ impl PgChanges<'_> {
         };
 
         format!(
-            "merge into {table} t using {ROWS} s on {same_key} when matched and {deleted}{not_newer} then delete{update} \
-             when not matched and {deleted} is not true then insert ({}) overriding system value values ({})",
+            "merge into {table} t using {ROWS} s on {same_key} when matched and \
+             {deleted}{not_newer} then delete{update} when not matched and {deleted} is not true \
+             then insert ({}) overriding system value values ({})",
             self.names(),
             self.values()
         )

@@ -173,7 +173,8 @@ impl NewColumn {
         })
     }
 
-    /// Whether the target reads the staged bytes as the same values. A `varchar` with a length does not: it cuts off spaces without an error.
+    /// Whether the target reads the staged bytes as the same values. A `varchar` with a length does
+    /// not: it cuts off spaces without an error.
     pub(super) fn fits(&self) -> bool {
         self.own == self.ty
             || self.own == "text" && self.ty == "character varying"
@@ -201,7 +202,8 @@ impl NewColumn {
             PgConversion::Cast => self.differs(&sent, &stored, &self.own),
             PgConversion::ListToArray(element) if self.ty == format!("{element}[]") => return None,
             PgConversion::ListToArray(element) => format!(
-                "exists (select from (select unnest({}) as sent, unnest({stored}) as stored) e where {})",
+                "exists (select from (select unnest({}) as sent, unnest({stored}) as stored) e \
+                 where {})",
                 typed_array(&sent, element),
                 self.differs("e.sent", "e.stored", element)
             ),

@@ -6,16 +6,18 @@ use runi_io::StorageError;
 use runi_model::ir::TableName;
 
 /// All tables and views that the user may read, without the partitions of a table.
-const TABLES: &str = "from pg_class c join pg_namespace n on n.oid = relnamespace where relkind in ('r', 'p', 'v', 'm', 'f') \
-                      and not relispartition and nspname !~ '^pg_' and nspname not in ('information_schema', $1) \
-                      and has_schema_privilege(n.oid, 'usage') and has_table_privilege(c.oid, 'select')";
+const TABLES: &str = "from pg_class c join pg_namespace n on n.oid = relnamespace where relkind \
+     in ('r', 'p', 'v', 'm', 'f') and not relispartition and nspname !~ '^pg_' and nspname not \
+     in ('information_schema', $1) and has_schema_privilege(n.oid, 'usage') and \
+     has_table_privilege(c.oid, 'select')";
 
 /// `$2` has the schema and the name of each table, in JSON.
 const IS_WANTED: &str =
     "and jsonb_build_array(nspname, relname) in (select jsonb_array_elements($2::text::jsonb))";
 
 impl PostgresConnector {
-    /// The tables of a database, such as `sales.orders`. `names` are tables or schemas; without any, all tables are returned.
+    /// The tables of a database, such as `sales.orders`. `names` are tables or schemas; without
+    /// any, all tables are returned.
     ///
     /// # Errors
     /// When the database cannot be read, or one of the names does not match any table.
@@ -76,27 +78,34 @@ impl PostgresConnector {
 
         let queries = [
             format!(
-                "select distinct format('create type %s as enum (%s);', format_type(t.oid, null), \
-                   (select string_agg(quote_literal(enumlabel), ', ' order by enumsortorder) from pg_enum where enumtypid = t.oid)) \
-                 from pg_type t join pg_attribute on atttypid = t.oid where typtype = 'e' and attrelid in (select c.oid {TABLES} {IS_WANTED})"
+                "select distinct format('create type %s as enum (%s);', format_type(t.oid, \
+                 null), (select string_agg(quote_literal(enumlabel), ', ' order by \
+                 enumsortorder) from pg_enum where enumtypid = t.oid)) from pg_type t join \
+                 pg_attribute on atttypid = t.oid where typtype = 'e' and attrelid in (select \
+                 c.oid {TABLES} {IS_WANTED})"
             ),
             format!(
-                "select format('create table %I.%I (%s);', nspname, relname, (select string_agg(format('%I %s%s%s', attname, \
-                   format_type(atttypid, atttypmod), case when attnotnull then ' not null' else '' end, \
-                   (select ' default ' || pg_get_expr(adbin, adrelid) from pg_attrdef where adrelid = attrelid and adnum = attnum \
-                      and attgenerated = '' and pg_get_expr(adbin, adrelid) !~ '^nextval')), ', ' order by attnum) \
-                   from pg_attribute where attrelid = c.oid and attnum > 0 and not attisdropped)) {TABLES} {IS_WANTED} order by nspname, relname"
+                "select format('create table %I.%I (%s);', nspname, relname, (select \
+                 string_agg(format('%I %s%s%s', attname, format_type(atttypid, atttypmod), case \
+                 when attnotnull then ' not null' else '' end, (select ' default ' || \
+                 pg_get_expr(adbin, adrelid) from pg_attrdef where adrelid = attrelid and adnum \
+                 = attnum and attgenerated = '' and pg_get_expr(adbin, adrelid) !~ '^nextval')), \
+                 ', ' order by attnum) from pg_attribute where attrelid = c.oid and attnum > 0 \
+                 and not attisdropped)) {TABLES} {IS_WANTED} order by nspname, relname"
             ),
             format!(
-                "select format('alter table %I.%I add constraint %I %s;', nspname, relname, conname, pg_get_constraintdef(k.oid)) \
-                 from pg_constraint k join (select c.oid, nspname, relname {TABLES} {IS_WANTED}) t on t.oid = conrelid \
-                 where contype in ('p', 'u', 'f', 'c') order by contype <> 'p', nspname, relname, conname"
+                "select format('alter table %I.%I add constraint %I %s;', nspname, relname, \
+                 conname, pg_get_constraintdef(k.oid)) from pg_constraint k join (select c.oid, \
+                 nspname, relname {TABLES} {IS_WANTED}) t on t.oid = conrelid where contype in \
+                 ('p', 'u', 'f', 'c') order by contype <> 'p', nspname, relname, conname"
             ),
             format!(
-                "select format('comment on %s is %L;', case when objsubid = 0 then format('table %I.%I', nspname, relname) else \
-                   format('column %I.%I.%I', nspname, relname, (select attname from pg_attribute where attrelid = t.oid and attnum = objsubid)) end, \
-                   description) from pg_description join (select c.oid, nspname, relname {TABLES} {IS_WANTED}) t on t.oid = objoid \
-                 where classoid = 'pg_class'::regclass order by nspname, relname, objsubid"
+                "select format('comment on %s is %L;', case when objsubid = 0 then format('table \
+                 %I.%I', nspname, relname) else format('column %I.%I.%I', nspname, relname, \
+                 (select attname from pg_attribute where attrelid = t.oid and attnum = \
+                 objsubid)) end, description) from pg_description join (select c.oid, nspname, \
+                 relname {TABLES} {IS_WANTED}) t on t.oid = objoid where classoid = \
+                 'pg_class'::regclass order by nspname, relname, objsubid"
             ),
         ];
 

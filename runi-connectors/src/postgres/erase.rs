@@ -1,4 +1,5 @@
-//! Deletes the rows of a person. Runi decides which they are, so that no value gets into the log of the server.
+//! Deletes the rows of a person. Runi decides which they are, so that no value gets into the log of
+//! the server.
 
 use super::output_lock::PgTableLock;
 use super::provenance::traceable_loads;
@@ -11,7 +12,8 @@ use runi_io::connector::{ErasureFilter, ErasureMatches};
 use runi_model::sql::{literal, quote_name};
 use std::sync::Arc;
 
-/// The start of a writer ID in the log of loads. Its entries count the erased rows of the load whose number follows.
+/// The start of a writer ID in the log of loads. Its entries count the erased rows of the load
+/// whose number follows.
 pub(super) const ERASED: &str = "erased/";
 
 const BATCH_ROWS: usize = 8192;
@@ -116,9 +118,10 @@ fn delete(
         literal(tuple),
     );
     session.execute(format!(
-        "with gone as (delete from {table} where tableoid = {partition}::oid and ctid = {tuple}::tid returning xmin as added_by) \
-         insert into {STATE}.loads (id, target, series, run, rows) select gen_random_uuid(), {target}, '{ERASED}' || number, '', 1 \
-         from gone join ({}) loads on loads.xid = added_by and target = {target}",
- traceable_loads()
+        "with gone as (delete from {table} where tableoid = {partition}::oid and ctid = \
+         {tuple}::tid returning xmin as added_by) insert into {STATE}.loads (id, target, series, \
+         run, rows) select gen_random_uuid(), {target}, '{ERASED}' || number, '', 1 from gone \
+         join ({}) loads on loads.xid = added_by and target = {target}",
+        traceable_loads()
     ))
 }

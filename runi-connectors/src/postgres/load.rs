@@ -1,7 +1,7 @@
 //! The load of one table, inside of the transaction for all tables of a database.
 //!
-//! The transaction also adds a row to the log of loads. So whoever publishes again finds out that it is done, and the next run, what the table
-//! has already.
+//! The transaction also adds a row to the log of loads. So whoever publishes again finds out that
+//! it is done, and the next run, what the table has already.
 
 use super::PgTableName;
 use super::catalog::{self, PgRelation};
@@ -24,7 +24,8 @@ use uuid::Uuid;
 
 const CHANGED: &str = "was not written: somebody else changed it while the run published";
 
-/// What a publish needs. It has no statements, because the table may change until a killed run is completed.
+/// What a publish needs. It has no statements, because the table may change until a killed run is
+/// completed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PgLoad {
     pub(super) id: Uuid,
@@ -100,7 +101,8 @@ impl PgLoad {
         }
     }
 
-    /// The definition of the table, which nobody else can change until the transaction ends. `None` if the table does not exist.
+    /// The definition of the table, which nobody else can change until the transaction ends. `None`
+    /// if the table does not exist.
     fn hold(&self, session: &PgSession) -> Result<Option<PgRelation>, StorageError> {
         let table = self.table.to_string();
         // The server may still commit a load of a killed run.
@@ -123,7 +125,8 @@ impl PgLoad {
         batch: &BatchIdentity,
     ) -> Result<(), StorageError> {
         let failed = |error: tokio_postgres::Error| session.failed(&error);
-        // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
+        // A scenario has only one sink for a table. Its name is left out, because it can change
+        // with the order of the sinks.
         self.writer_id = state::writer_id(
             &batch.writer_id,
             if batch.identity.is_some() {
@@ -147,8 +150,8 @@ impl PgLoad {
 
         let earlier = session.query(
             format!(
-                "select number, rows, inputs, scenario from {STATE}.loads where target = $1 and series = $2 \
-                 order by number desc limit 1"
+                "select number, rows, inputs, scenario from {STATE}.loads where target = $1 and \
+                 series = $2 order by number desc limit 1"
             ),
             &[&self.table.to_string(), &self.writer_id],
         )?;
@@ -198,7 +201,8 @@ impl PgLoad {
         Ok(())
     }
 
-    /// Notes the checkpoint and the mask key to store, and returns the ID of the current checkpoint.
+    /// Notes the checkpoint and the mask key to store, and returns the ID of the current
+    /// checkpoint.
     fn plan_checkpoints(
         &mut self,
         session: &PgSession,
@@ -240,9 +244,10 @@ impl PgLoad {
         checkpoint: Option<i64>,
     ) -> Result<(), StorageError> {
         let query = format!(
-            "select inputs from (select distinct on (target) number, inputs, xmin as mark from {STATE}.loads \
-             where series = $1 and run <> $2 order by target, number desc) l, \
-             lateral (select from {} t where t.xmin = l.mark limit 1) found order by number desc limit 1",
+            "select inputs from (select distinct on (target) number, inputs, xmin as mark from \
+             {STATE}.loads where series = $1 and run <> $2 order by target, number desc) l, \
+             lateral (select from {} t where t.xmin = l.mark limit 1) found order by number desc \
+             limit 1",
             self.table
         );
         if let Some(row) = session.query(query, &[&self.writer_id, &self.run])?.first() {
@@ -274,9 +279,9 @@ impl PgLoad {
         let expected = earlier.rows - erased;
         if found != expected && !self.again {
             let why = format!(
-                "cannot identify the rows to replace (expected {expected}, found {found}), because \
-                 they were changed or restored from a dump; delete the rows of this interval or \
-                 batch yourself, then add them with `--rerun={}`",
+                "cannot identify the rows to replace (expected {expected}, found {found}), \
+                 because they were changed or restored from a dump; delete the rows of this \
+                 interval or batch yourself, then add them with `--rerun={}`",
                 self.sink
             );
             return Err(StorageError::sink(&self.sink, why));
@@ -305,7 +310,8 @@ impl PgLoad {
     /// The numbers of the last load of the table, and of the last one in this writer.
     fn last(&self, session: &PgSession) -> Result<(Option<i64>, Option<i64>), StorageError> {
         let query = format!(
-            "select max(number), max(number) filter (where series = $2) from {STATE}.loads where target = $1"
+            "select max(number), max(number) filter (where series = $2) from {STATE}.loads where \
+             target = $1"
         );
         let last = session.query(query, &[&self.table.to_string(), &self.writer_id])?;
         last.first()
@@ -315,7 +321,8 @@ impl PgLoad {
             .map_err(|error| session.failed(&error))
     }
 
-    /// Changes the table inside of a transaction. `rows` returns `None` if the staged rows are gone.
+    /// Changes the table inside of a transaction. `rows` returns `None` if the staged rows are
+    /// gone.
     pub(super) fn apply(
         &self,
         session: &PgSession,
@@ -387,7 +394,8 @@ impl PgLoad {
                 .map_or("null".to_owned(), |text| literal(text))
         };
         session.execute(format!(
-            "insert into {STATE}.loads (id, target, series, inputs, scenario, run, rows, xid) values ('{}', {}, '{}', {}, {}, {}, {}, {xid})",
+            "insert into {STATE}.loads (id, target, series, inputs, scenario, run, rows, xid) \
+             values ('{}', {}, '{}', {}, {}, {}, {}, {xid})",
             self.id,
             literal(&table.to_string()),
             self.writer_id,

@@ -1,7 +1,7 @@
 //! Tables of PostgreSQL.
 //!
-//! Rows travel in the binary format of `copy`. What it does not send as a number or a time is text, so a table has the same types, drift and
-//! rules as a CSV file.
+//! Rows travel in the binary format of `copy`. What it does not send as a number or a time is text,
+//! so a table has the same types, drift and rules as a CSV file.
 
 mod catalog;
 mod changes;
@@ -299,7 +299,8 @@ impl Eraser for PostgresConnector {
 
     fn retention_note(&self, _: &DataLocation) -> Option<&'static str> {
         Some(
-            "the server keeps deleted rows on its disk until `vacuum full`, and in its write-ahead log",
+            "the server keeps deleted rows on its disk until `vacuum full`, and in its \
+             write-ahead log",
         )
     }
 }

@@ -1,7 +1,8 @@
 //! Locks tables, so that only one process writes to each of them.
 //!
-//! A lock is an advisory lock. One connection holds all those of a database, and the server counts how often it has taken each. So the runs
-//! of one process can share a table, and need no other connection while they compute their rows.
+//! A lock is an advisory lock. One connection holds all those of a database, and the server counts
+//! how often it has taken each. So the runs of one process can share a table, and need no other
+//! connection while they compute their rows.
 
 use super::session::PgSession;
 use super::{PgDatabases, PgTableName};
@@ -11,7 +12,8 @@ use std::sync::{Arc, Weak};
 /// The right to write to a table, until it is dropped.
 #[derive(Debug)]
 pub(super) struct PgTableLock {
-    /// Other sinks use its connection, too. So it must not start a transaction, or wait for the lock of a table.
+    /// Other sinks use its connection, too. So it must not start a transaction, or wait for the
+    /// lock of a table.
     pub(super) session: PgSession,
     key: String,
     /// Lets other sinks find the connection.

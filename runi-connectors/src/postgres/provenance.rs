@@ -19,7 +19,8 @@ pub(super) fn traceable_loads() -> String {
     // On another server, the restoring transaction can have a stored ID by coincidence.
     format!(
         "select number, target, xid from {STATE}.loads own where xid = xmin and not exists \
-         (select from {STATE}.loads other where other.xmin = own.xid and other.number <> own.number)"
+         (select from {STATE}.loads other where other.xmin = own.xid and other.number <> \
+         own.number)"
     )
 }
 

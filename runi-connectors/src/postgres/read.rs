@@ -1,4 +1,5 @@
-//! Reads a table: several connections send its blocks at the same time, and the rows keep their order.
+//! Reads a table: several connections send its blocks at the same time, and the rows keep their
+//! order.
 
 use super::PgTableName;
 use super::catalog::{self, PgRelation};

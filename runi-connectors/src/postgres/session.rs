@@ -23,9 +23,12 @@ use tokio_postgres::{Client, Config, Error, Row};
 use url::Url;
 use zeroize::Zeroizing;
 
-/// All times are in UTC, and texts have the form that Runi reads. A run can last longer than the limits of the server.
-const SETTINGS: &str = "set timezone = 'UTC'; set datestyle = 'ISO, YMD'; set intervalstyle = 'postgres'; set extra_float_digits = 1; set statement_timeout = 0; \
-                        set idle_in_transaction_session_timeout = 0; set idle_session_timeout = 0; set synchronize_seqscans = off; set lock_timeout = '30s'";
+/// All times are in UTC, and texts have the form that Runi reads. A run can last longer than the
+/// limits of the server.
+const SETTINGS: &str = "set timezone = 'UTC'; set datestyle = 'ISO, YMD'; set intervalstyle = \
+     'postgres'; set extra_float_digits = 1; set statement_timeout = 0; set \
+     idle_in_transaction_session_timeout = 0; set idle_session_timeout = 0; set \
+     synchronize_seqscans = off; set lock_timeout = '30s'";
 
 /// How long a commit may take.
 const COMMIT: Duration = Duration::from_secs(60);
@@ -70,7 +73,8 @@ impl PgSession {
         let mut config =
             Config::from_str(url.as_str()).map_err(|error| invalid(with_causes(&error)))?;
 
-        // Without encryption, the library accepts a stream of ours only as one that is encrypted from its start, and only for a network.
+        // Without encryption, the library accepts a stream of ours only as one that is encrypted
+        // from its start, and only for a network.
         let hosts = config.get_hosts();
         let is_network = !hosts.is_empty() && hosts.iter().all(|host| matches!(host, Host::Tcp(_)));
         if encryption.is_none() {
@@ -99,7 +103,8 @@ impl PgSession {
             config.password(password.as_slice());
         }
 
-        // The library limits only the first step, but the system of a server that hangs still accepts connections.
+        // The library limits only the first step, but the system of a server that hangs still
+        // accepts connections.
         let limit = config.get_connect_timeout().copied().unwrap_or_default() * 2;
         let connect = async move {
             let (client, connection) = config.connect(PgConnect(encryption)).await?;
@@ -123,9 +128,17 @@ impl PgSession {
             let error = io_error(&error);
             let text = error.to_string();
             let next = match error.kind() {
-                ErrorKind::PermissionDenied => "; check the user and the password of the connection",
-                _ if text.contains("password missing") => "; set `PGPASSWORD`, or name a secret as `password` of the connection",
-                _ if text.contains("certificate") => "; name the certificate of its authority in the address: `?sslrootcert=/path/ca.pem`",
+                ErrorKind::PermissionDenied => {
+                    "; check the user and the password of the connection"
+                }
+                _ if text.contains("password missing") => {
+                    "; set `PGPASSWORD`, or name a secret as \
+                     `password` of the connection"
+                }
+                _ if text.contains("certificate") => {
+                    "; name the certificate of its authority in the \
+                     address: `?sslrootcert=/path/ca.pem`"
+                }
                 _ => "",
             };
             failed(io::Error::new(error.kind(), format!("{text}{next}")))
@@ -157,7 +170,8 @@ impl PgSession {
         self.wait(async move { client.batch_execute(&sql).await })
     }
 
-    /// Commits a transaction. Without an answer, nobody knows whether it is committed, and the next run finds out.
+    /// Commits a transaction. Without an answer, nobody knows whether it is committed, and the next
+    /// run finds out.
     pub(super) fn commit(&self) -> Result<(), StorageError> {
         let client = Arc::clone(&self.client);
         let commit =
@@ -287,17 +301,20 @@ pub(super) fn io_error(error: &Error) -> io::Error {
         | &SqlState::INVALID_AUTHORIZATION_SPECIFICATION => ErrorKind::PermissionDenied,
         &SqlState::UNDEFINED_TABLE | &SqlState::UNDEFINED_SCHEMA => ErrorKind::NotFound,
         &SqlState::LOCK_NOT_AVAILABLE => {
-            let why = "another session has kept the table or its rows locked for 30 s; `pg_locks` shows which one";
+            let why = "another session has kept the table or its rows locked for 30 s; \
+                 `pg_locks` shows which one";
             return io::Error::new(ErrorKind::ResourceBusy, format!("{why}; {LATER}"));
         }
         &SqlState::UNIQUE_VIOLATION => {
-            let next = "use `mode=merge` to replace rows. If the `@key` has new fields, add them to this constraint";
+            let next = "use `mode=merge` to replace rows. If the `@key` has new fields, add them \
+                 to this constraint";
             return io::Error::new(
                 ErrorKind::InvalidData,
                 format!("{}; {next}", message(reported)),
             );
         }
-        // The connection, a conflict with others, the resources or the state of the server. This may be over when the run is tried again.
+        // The connection, a conflict with others, the resources or the state of the server. This
+        // may be over when the run is tried again.
         code if ["08", "25", "28", "40", "53", "55", "57", "58", "XX"]
             .iter()
             .any(|class| code.code().starts_with(class)) =>
@@ -310,7 +327,8 @@ pub(super) fn io_error(error: &Error) -> io::Error {
     io::Error::new(kind, message(reported))
 }
 
-/// The message of the server. It quotes values after a colon, and the details of some errors are whole rows.
+/// The message of the server. It quotes values after a colon, and the details of some errors are
+/// whole rows.
 fn message(error: &DbError) -> String {
     let without_value = |text: &str| text.split(": \"").next().unwrap_or_default().to_owned();
     let text = without_value(error.message());

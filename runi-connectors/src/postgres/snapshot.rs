@@ -37,7 +37,8 @@ const REDEFINED_RELATIONS: &str = "
     where case when age(deleter) <= age(oldest::xid) then 'committed' =
         pg_xact_status((oldest::text::int8 + age(oldest::xid) - age(deleter))::text::xid8) end";
 
-/// A transaction whose view of the database other connections share. Dropping it ends the transaction.
+/// A transaction whose view of the database other connections share. Dropping it ends the
+/// transaction.
 #[derive(Debug)]
 pub(super) struct PgSnapshot {
     pub(super) session: PgSession,
@@ -52,10 +53,15 @@ impl PgSnapshot {
         Self::export(session)
     }
 
-    /// Locks the table first. A table that is rewritten after a snapshot was taken is empty in this snapshot.
+    /// Locks the table first. A table that is rewritten after a snapshot was taken is empty in this
+    /// snapshot.
     pub(super) fn of_table(session: PgSession, table: &PgTableName) -> Result<Self, StorageError> {
-        session.execute(format!("begin isolation level repeatable read read only; lock table {table} in access share mode"))?;
-        // They must not wait behind a statement that waits for this lock. The server would not see this deadlock, and nobody could use the table.
+        session.execute(format!(
+            "begin isolation level repeatable read read only; lock table \
+             {table} in access share mode"
+        ))?;
+        // They must not wait behind a statement that waits for this lock. The server would not see
+        // this deadlock, and nobody could use the table.
         Ok(Self {
             lock: format!("lock table {table} in access share mode nowait;"),
             ..Self::export(session)?

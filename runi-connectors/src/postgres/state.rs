@@ -1,6 +1,7 @@
 //! The schema `runi`: the log of loads, the checkpoints of sinks, and the markers of intervals.
 //!
-//! Positions and markers refer to their table as `regclass`. So a new table with the name of a dropped one has none, and a dump keeps them.
+//! Positions and markers refer to their table as `regclass`. So a new table with the name of a
+//! dropped one has none, and a dump keeps them.
 
 use super::session::PgSession;
 use super::{PgTableName, catalog};
@@ -10,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 pub(super) const STATE: &str = "runi";
 
-/// The writer ID in `positions` whose ID is the fingerprint of the key with which the keys of the rows are hashed.
+/// The writer ID in `positions` whose ID is the fingerprint of the key with which the keys of the
+/// rows are hashed.
 pub(super) const MASK_KEY: &str = "mask key";
 
 /// Creates the schema with its tables, unless they exist.
@@ -20,19 +22,22 @@ pub(super) fn create(session: &PgSession, sink: &str) -> Result<(), StorageError
     }
     // Without the lock, `if not exists` fails when another session creates the same.
     let created = session.execute(format!(
-        "select pg_advisory_xact_lock(hashtextextended('runi state', 0)); \
-         do $$ begin if to_regnamespace('{STATE}') is null then create schema {STATE}; end if; end $$; \
-         create table if not exists {STATE}.loads (number bigint generated always as identity primary key, id uuid not null unique, \
-         target text not null, series text not null, inputs text, scenario text, run text not null, rows bigint not null, \
-         xid xid, loaded_at timestamptz not null default now()); \
-         create index if not exists loads_of_series on {STATE}.loads (target, series, number); \
-         create table if not exists {STATE}.intervals (series text not null, note text not null, target regclass, primary key (series, note)); \
-         create table if not exists {STATE}.positions (target regclass, series text, id bigint not null, position bytea not null, \
-         primary key (target, series))"
+        "select pg_advisory_xact_lock(hashtextextended('runi state', 0)); do $$ begin if \
+         to_regnamespace('{STATE}') is null then create schema {STATE}; end if; end $$; create \
+         table if not exists {STATE}.loads (number bigint generated always as identity primary \
+         key, id uuid not null unique, target text not null, series text not null, inputs text, \
+         scenario text, run text not null, rows bigint not null, xid xid, loaded_at timestamptz \
+         not null default now()); create index if not exists loads_of_series on {STATE}.loads \
+         (target, series, number); create table if not exists {STATE}.intervals (series text not \
+         null, note text not null, target regclass, primary key (series, note)); create table if \
+         not exists {STATE}.positions (target regclass, series text, id bigint not null, \
+         position bytea not null, primary key (target, series))"
     ));
     created.map_err(|error| {
-        let next =
-            format!("Runi keeps a log of its loads in the schema `{STATE}`; create it with `create schema {STATE} authorization USER`");
+        let next = format!(
+            "Runi keeps a log of its loads in the schema `{STATE}`; create it with \
+                 `create schema {STATE} authorization USER`"
+        );
         StorageError::sink(sink, format!("{error}; {next}"))
     })
 }
@@ -121,7 +126,8 @@ pub(super) fn markers(
     let (table, query) = (
         table.to_string(),
         format!(
-            "select note from {STATE}.intervals where series = $2 and target is not distinct from to_regclass($1)"
+            "select note from {STATE}.intervals where series = $2 and target is not distinct \
+             from to_regclass($1)"
         ),
     );
     let rows = session.query(query, &[&table, &writer_id(of, &table)])?;

@@ -1,5 +1,5 @@
-//! The bytes of a connection. Joins the rows that the server sends: each is a message of its own, and the client library needs more time for
-//! a message than for its bytes.
+//! The bytes of a connection. Joins the rows that the server sends: each is a message of its own,
+//! and the client library needs more time for a message than for its bytes.
 
 use std::io;
 use std::pin::Pin;

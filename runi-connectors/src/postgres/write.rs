@@ -1,4 +1,5 @@
-//! Stages the rows of a sink in a file of the workspace, from which a transaction copies them later.
+//! Stages the rows of a sink in a file of the workspace, from which a transaction copies them
+//! later.
 
 use super::columns::{self, ColumnError, PgStagedColumn};
 use super::load::PgLoad;
@@ -19,7 +20,8 @@ struct PgStagedLoad {
     databases: Arc<PgDatabases>,
     load: PgLoad,
     interrupt: Arc<AtomicBool>,
-    /// It has the changes of the load after they are prepared. The server undoes them when its last sink is dropped without a commit.
+    /// It has the changes of the load after they are prepared. The server undoes them when its last
+    /// sink is dropped without a commit.
     transaction: Option<Arc<RunTransaction<PgSession>>>,
     output_lock: PgTableLock,
 }

@@ -1,4 +1,5 @@
-//! Brings staged rows into their table. They are copied to a temporary table with their own types, and statements take them from there.
+//! Brings staged rows into their table. They are copied to a temporary table with their own types,
+//! and statements take them from there.
 
 use super::session::{
     ColumnDomain, LOAD, SqlRelation, SqlSession, StagedColumn, StagedRows, has_row, list, refused,
@@ -11,7 +12,8 @@ use runi_model::types::DataType;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
 
-/// A temporary table in which the values of a column get the type of the target, and then their own again.
+/// A temporary table in which the values of a column get the type of the target, and then their own
+/// again.
 const TRIAL: &str = "runi_trial";
 
 /// The column of the staged rows that marks those which only remove others.
@@ -45,7 +47,8 @@ impl SqlChanges {
                 }
                 None if column.is_required && !column.has_default && !column.is_generated => {
                     format!(
-                        "the table needs a value in the column `{name}`, which the sink does not write"
+                        "the table needs a value in the column `{name}`, which the sink does not \
+                         write"
                     )
                 }
                 Some(_) if column.is_generated => {
@@ -54,8 +57,9 @@ impl SqlChanges {
                 Some(DataType::Timestamp {
                     zone: Some(zone), ..
                 }) if zone != "UTC" && column.values == ColumnDomain::LocalTimes => format!(
-                    "the column `{name}` has no time zone, so it would not keep times in `{zone}`; write them in UTC or without a zone, or \
-                     let Runi create the column"
+                    "the column `{name}` has no time zone, so it would not keep times in \
+                     `{zone}`; write them in UTC or without a zone, or let Runi create the \
+                     column"
                 ),
                 _ => continue,
             };
@@ -64,7 +68,8 @@ impl SqlChanges {
         Ok(())
     }
 
-    /// Checks that no other table loses its rows when those of this one are deleted and added again.
+    /// Checks that no other table loses its rows when those of this one are deleted and added
+    /// again.
     pub(super) fn check_cascading_tables(
         &self,
         session: &mut dyn SqlSession,
@@ -172,7 +177,8 @@ impl SqlChanges {
         session.unstage()
     }
 
-    /// Checks that the column of the table keeps all values. The systems would round many of them without an error.
+    /// Checks that the column of the table keeps all values. The systems would round many of them
+    /// without an error.
     fn check_values(
         &self,
         session: &mut dyn SqlSession,
@@ -206,7 +212,8 @@ impl SqlChanges {
             return Ok(());
         }
 
-        // MariaDB copies the `check` of a column, which each `json` has. It names the column, so the copy must have the same name.
+        // MariaDB copies the `check` of a column, which each `json` has. It names the column, so
+        // the copy must have the same name.
         let all = format!("t.{name} as {name}, s.{name} as _runi_sent, s.{name} as _runi_back");
         session.scratch(&format!(
             "create temporary table {TRIAL} as select {all} from {table} t, {staged} s limit 0"
@@ -217,14 +224,16 @@ impl SqlChanges {
             &kept
         };
         session.scratch(&format!(
-            "insert into {TRIAL} ({name}, _runi_sent) select {name}, {name} from {staged} s where {name} is not null and {is_written}"
+            "insert into {TRIAL} ({name}, _runi_sent) select {name}, {name} from {staged} s \
+             where {name} is not null and {is_written}"
         ))?;
         session.scratch(&format!("update {TRIAL} set _runi_back = {name}"))?;
 
         let changed = format!("{TRIAL} where _runi_back is null or _runi_back <> _runi_sent");
         let lost = || {
             refused(
-                "the table would round or shorten a value; change the type of its column, or cast the value",
+                "the table would round or shorten a value; change the type of its column, or \
+                 cast the value",
             )
         };
         if matches!(own.ty, DataType::Decimal { .. }) && column.values == ColumnDomain::Mixed {
@@ -337,7 +346,8 @@ impl SqlChanges {
             ];
         }
 
-        // Rows change in place, because other tables may refer to them, and they may have columns that the sink does not write.
+        // Rows change in place, because other tables may refer to them, and they may have columns
+        // that the sink does not write.
         let others: Vec<String> = names
             .into_iter()
             .filter(|name| !key.contains(name))

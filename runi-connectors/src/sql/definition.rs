@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 impl SqlConnector {
-    /// For each table in the database of `any`, the SQL that would create its columns and keys. The table of `any` need not exist.
+    /// For each table in the database of `any`, the SQL that would create its columns and keys. The
+    /// table of `any` need not exist.
     ///
     /// # Errors
     /// When the database cannot be read.

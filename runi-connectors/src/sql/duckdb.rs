@@ -1,7 +1,9 @@
-//! Files of DuckDB, through its program `duckdb`. Statements go to its input, and rows travel in Parquet files in both directions.
+//! Files of DuckDB, through its program `duckdb`. Statements go to its input, and rows travel in
+//! Parquet files in both directions.
 //!
-//! A file may come from somebody who is not trusted. So the program loads no extension, and can reach only the database and a directory of
-//! its own. The file is attached to an empty database, so that its macros cannot replace functions.
+//! A file may come from somebody who is not trusted. So the program loads no extension, and can
+//! reach only the database and a directory of its own. The file is attached to an empty database,
+//! so that its macros cannot replace functions.
 
 use super::session::{
     ColumnDomain, DUPLICATE, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation,
@@ -57,7 +59,16 @@ impl DuckDbSession {
         let path = std::env::split_paths(&paths)
             .map(|path| path.join(&name))
             .find(|path| path.is_absolute() && path.is_file());
-        let path = path.ok_or_else(|| StorageError::environment("E2001", format!("`{shown}` needs the program `duckdb`, which is not in `PATH`; install it with `pip install duckdb-cli`, and run outside of a cluster")))?;
+        let path = path.ok_or_else(|| {
+            StorageError::environment(
+                "E2001",
+                format!(
+                    "`{shown}` needs the program `duckdb`, which is \
+             not in `PATH`; install it with `pip install duckdb-cli`, and run outside of a \
+             cluster"
+                ),
+            )
+        })?;
 
         let mut command = Command::new(&path);
         command
@@ -136,7 +147,8 @@ impl DuckDbSession {
         Ok(self)
     }
 
-    /// The error with which the program has ended. Many messages quote values, so only those of some classes are passed on.
+    /// The error with which the program has ended. Many messages quote values, so only those of
+    /// some classes are passed on.
     fn error(&mut self) -> io::Error {
         let status = self.end();
         let text = std::fs::read(self.directory.join(ERRORS)).unwrap_or_default();
@@ -192,7 +204,8 @@ impl Drop for DuckDbSession {
     }
 }
 
-/// The condition for the rows of a function such as `duckdb_columns()` that are about a table. `name` is the column with its name.
+/// The condition for the rows of a function such as `duckdb_columns()` that are about a table.
+/// `name` is the column with its name.
 fn about(table: &TableName, name: &str) -> String {
     let schema = literal(if table.schema.is_empty() {
         "main"
@@ -200,7 +213,8 @@ fn about(table: &TableName, name: &str) -> String {
         &table.schema
     });
     format!(
-        "database_name = 'db' and lower(schema_name) = lower({schema}) and lower({name}) = lower({})",
+        "database_name = 'db' and lower(schema_name) = lower({schema}) and lower({name}) = \
+         lower({})",
         literal(&table.name)
     )
 }
@@ -270,7 +284,8 @@ impl SqlSession for DuckDbSession {
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
         let found = texts(
             self,
-            "select nullif(schema_name, 'main'), table_name from duckdb_tables() where database_name = 'db'",
+            "select nullif(schema_name, 'main'), table_name from duckdb_tables() where \
+             database_name = 'db'",
         )?;
         Ok(found
             .into_iter()
@@ -281,7 +296,8 @@ impl SqlSession for DuckDbSession {
     fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>> {
         let (of_table, of_view) = (about(table, "table_name"), about(table, "view_name"));
         let query = format!(
-            "select 'table' from duckdb_tables() where {of_table} union all select 'view' from duckdb_views() where {of_view}"
+            "select 'table' from duckdb_tables() where {of_table} union all select 'view' from \
+             duckdb_views() where {of_view}"
         );
         let Some([kind]) = texts(self, &query)?.pop() else {
             return Ok(None);
@@ -294,7 +310,8 @@ impl SqlSession for DuckDbSession {
 
         let mut relation = SqlRelation::default();
         let query = format!(
-            "select column_name, data_type, not is_nullable, column_default is not null from duckdb_columns() where {of_table} order by column_index"
+            "select column_name, data_type, not is_nullable, column_default is not null from \
+             duckdb_columns() where {of_table} order by column_index"
         );
         for [name, declared, required, default] in texts(self, &query)? {
             let ty = declared.to_ascii_lowercase();
@@ -325,7 +342,8 @@ impl SqlSession for DuckDbSession {
 
         let keys = |kind: &str| {
             format!(
-                "select constraint_index, unnest(constraint_column_names) from duckdb_constraints() where {of_table} and constraint_type = '{kind}'"
+                "select constraint_index, unnest(constraint_column_names) from \
+                 duckdb_constraints() where {of_table} and constraint_type = '{kind}'"
             )
         };
         relation.primary_key = texts(self, &keys("PRIMARY KEY"))?
@@ -403,7 +421,8 @@ impl SqlSession for DuckDbSession {
                 .any(|blob| ty.contains(blob))
         {
             return Err(refused(format!(
-                "the column `{}` has bytes in a list, a struct or a map; leave it out of the contract",
+                "the column `{}` has bytes in a list, a struct or a map; leave it out of the \
+                 contract",
                 column.name
             )));
         }

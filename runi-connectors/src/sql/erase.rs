@@ -1,4 +1,5 @@
-//! Deletes the rows of a person. Runi decides which they are, and names them by a fingerprint, so that no value gets into the log of a server.
+//! Deletes the rows of a person. Runi decides which they are, and names them by a fingerprint, so
+//! that no value gets into the log of a server.
 
 use super::output_lock::SqlTableLock;
 use super::session::{LOAD, RelationColumn, SessionAccess, SqlSession, refused};
@@ -23,17 +24,21 @@ const FINGERPRINTS: usize = 1000;
 pub(crate) fn what_remains(system: DatabaseSystem) -> &'static str {
     match system {
         DatabaseSystem::MySql => {
-            "the server keeps deleted rows on its disk until `optimize table`, and in its binary log"
+            "the server keeps deleted rows on its disk until `optimize table`, and in its binary \
+             log"
         }
         DatabaseSystem::Snowflake => {
-            "Time Travel and then Fail-safe keep deleted rows for their periods, and each clone of the table has its own rows; rows that a \
-             policy hides or masks for the role were not found"
+            "Time Travel and then Fail-safe keep deleted rows for their periods, and each clone \
+             of the table has its own rows; rows that a policy hides or masks for the role were \
+             not found"
         }
         DatabaseSystem::Sqlite => {
-            "the rows were overwritten in the file; its write-ahead log keeps them while another program has it open"
+            "the rows were overwritten in the file; its write-ahead log keeps them while another \
+             program has it open"
         }
         DatabaseSystem::DuckDb => {
-            "the file keeps deleted rows in its blocks; to remove them, copy it with `copy from database` and delete the old one"
+            "the file keeps deleted rows in its blocks; to remove them, copy it with \
+             `copy from database` and delete the old one"
         }
         _ => "the database may keep deleted rows in its logs and backups",
     }
@@ -146,7 +151,8 @@ fn search_and_delete(
 struct ErasureScan<'a> {
     filter: &'a mut dyn ErasureFilter,
     names: Vec<String>,
-    /// The fingerprints and the loads of the rows that wait for the filter, and then the columns with the `names`.
+    /// The fingerprints and the loads of the rows that wait for the filter, and then the columns
+    /// with the `names`.
     cells: Vec<StringBuilder>,
     found: ErasureMatches,
     /// Those of the person's rows, as literals.

@@ -1,7 +1,7 @@
 //! The load of one table, inside of the transaction for all tables of a database.
 //!
-//! The transaction also adds a row to the log of loads. So whoever publishes again finds out that it is done, and the next run, what the table
-//! has already.
+//! The transaction also adds a row to the log of loads. So whoever publishes again finds out that
+//! it is done, and the next run, what the table has already.
 
 use super::changes::{SqlChanges, check_cascades};
 use super::session::{LOAD, SqlRelation, SqlSession, StagedRows, has_row, number, refused};
@@ -20,7 +20,8 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use uuid::Uuid;
 
-/// What a publish needs. It has no statements, because the table may change until a killed run is completed.
+/// What a publish needs. It has no statements, because the table may change until a killed run is
+/// completed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SqlLoad {
     pub(super) id: String,
@@ -73,7 +74,8 @@ impl SqlLoad {
         }
     }
 
-    /// Compares the batch with the last one of this sink, and changes the table. `root` is the workspace.
+    /// Compares the batch with the last one of this sink, and changes the table. `root` is the
+    /// workspace.
     pub(super) fn prepare(
         &mut self,
         table: &mut LockedTable<'_>,
@@ -97,7 +99,8 @@ impl SqlLoad {
         )
     }
 
-    /// Changes the table after the transaction of [`SqlLoad::prepare`] was lost, unless it was committed.
+    /// Changes the table after the transaction of [`SqlLoad::prepare`] was lost, unless it was
+    /// committed.
     pub(super) fn repeat(
         &self,
         table: &mut LockedTable<'_>,
@@ -157,7 +160,8 @@ impl SqlLoad {
         ) = (table, &mut self.found, &self.sink);
         let session = &mut **session;
 
-        // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
+        // A scenario has only one sink for a table. Its name is left out, because it can change
+        // with the order of the sinks.
         found.writer_id = state::writer_id(
             &batch.writer_id,
             if batch.identity.is_some() {
@@ -242,8 +246,8 @@ impl SqlLoad {
             )? != Some(last.rows)
         {
             return Err(refused(format!(
-                "the rows that the last run has added cannot be replaced, because somebody has changed them; remove these rows and run with \
-                 `--rerun={sink}`"
+                "the rows that the last run has added cannot be replaced, because somebody has \
+                 changed them; remove these rows and run with `--rerun={sink}`"
             )));
         }
         Ok(())
@@ -287,7 +291,8 @@ impl SqlLoad {
             )?;
         }
 
-        // Somebody may swap two tables. Then a load must not find the rows of another one under its number.
+        // Somebody may swap two tables. Then a load must not find the rows of another one under its
+        // number.
         let number = last.max(state.greatest_number(session)?).saturating_add(1);
         self.changes
             .spelled(address.system, Some(target))
@@ -342,7 +347,8 @@ impl<'a> LockedTable<'a> {
         })
     }
 
-    /// Creates the table or its new columns. This comes before any query of the table, which would keep MySQL from changing it.
+    /// Creates the table or its new columns. This comes before any query of the table, which would
+    /// keep MySQL from changing it.
     fn shape(&mut self, changes: &SqlChanges) -> io::Result<SqlRelation> {
         let found = self.found.take();
         let changes = changes.spelled(self.address.system, found.as_ref());
@@ -354,7 +360,8 @@ impl<'a> LockedTable<'a> {
         definitions
             .iter()
             .try_for_each(|sql| self.session.define(sql))?;
-        // A table on which the user has no privileges seems to be missing. Its first query fails before anything is forgotten.
+        // A table on which the user has no privileges seems to be missing. Its first query fails
+        // before anything is forgotten.
         if self.state.was_emptied(self.session)? || found.is_none() {
             self.state.forget(self.session)?;
         }

@@ -7,7 +7,8 @@
 //! publish   commits it, or makes the same changes again after a kill                       (`transaction`)
 //! ```
 //!
-//! All of this is written once. What differs between the systems is behind the trait [`SqlSession`](session::SqlSession).
+//! All of this is written once. What differs between the systems is behind the trait
+//! [`SqlSession`](session::SqlSession).
 
 mod changes;
 mod definition;
@@ -85,7 +86,8 @@ impl SqlConnector {
         }))
     }
 
-    /// Reads what Runi has stored about a table. A table that somebody has dropped or emptied has nothing.
+    /// Reads what Runi has stored about a table. A table that somebody has dropped or emptied has
+    /// nothing.
     fn stored<T: Default>(
         &self,
         target: &StateTarget<'_>,

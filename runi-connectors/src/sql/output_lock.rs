@@ -1,4 +1,5 @@
-//! Locks tables, so that only one process writes to each of them. The runs of one process share a lock.
+//! Locks tables, so that only one process writes to each of them. The runs of one process share a
+//! lock.
 
 use super::SqlConnectorState;
 use super::session::{SessionAccess, SqlSession};
@@ -17,7 +18,8 @@ pub(super) enum SqlTableLock {
     Server(Mutex<Box<dyn SqlSession>>),
     /// A locked file beside the database.
     File { path: PathBuf, _lock: File },
-    /// Snowflake has no lock that ends with a process. Instead, a commit fails if another one came first.
+    /// Snowflake has no lock that ends with a process. Instead, a commit fails if another one came
+    /// first.
     Optimistic,
 }
 
@@ -37,7 +39,8 @@ impl SqlTableLock {
                 let output_lock = match &site.kind {
                     DatabaseKind::MySql(_) => {
                         let mut session = shared.connect(site, SessionAccess::Read)?;
-                        // A snapshot that lasts for the whole run would make the server keep old rows.
+                        // A snapshot that lasts for the whole run would make the server keep old
+                        // rows.
                         let is_free = session.commit().and_then(|()| session.lock(&name, 1));
                         is_free.map(|is_free| is_free.then(|| Self::Server(Mutex::new(session))))
                     }

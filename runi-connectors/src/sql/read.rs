@@ -1,5 +1,5 @@
-//! Reads a table. One query copies its rows to a local file, so the database is only locked for as long as this takes, and a run that reads
-//! the source twice gets the same rows.
+//! Reads a table. One query copies its rows to a local file, so the database is only locked for as
+//! long as this takes, and a run that reads the source twice gets the same rows.
 
 use super::session::{ColumnDomain, LOAD, RelationColumn, SessionAccess, SqlRelation, SqlSession};
 use super::site::{DatabaseEndpoint, TableAddress};
@@ -21,10 +21,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
 
-/// The transaction in which the sources of a run are copied, so that all of them see the same state of a database.
+/// The transaction in which the sources of a run are copied, so that all of them see the same state
+/// of a database.
 pub(super) type SqlSnapshot = Mutex<Option<Box<dyn SqlSession>>>;
 
-/// The rows of a table: for each, the number of its cells, and the length and the text of each cell.
+/// The rows of a table: for each, the number of its cells, and the length and the text of each
+/// cell.
 #[derive(Debug)]
 pub(super) struct CopiedRows {
     file: File,
@@ -202,8 +204,8 @@ fn copy(
     })
 }
 
-/// The `where` that leaves out rows which the scenario does not need, unless they may be duplicates of others. `names` are those of the
-/// columns in the scenario.
+/// The `where` that leaves out rows which the scenario does not need, unless they may be duplicates
+/// of others. `names` are those of the columns in the scenario.
 fn conditions(relation: &SqlRelation, names: &[String], spec: &SourceSpec<'_>) -> String {
     let is_unique = |key: &[String]| !relation.keys_are_hints && relation.is_unique(key);
     let has_no_duplicates = spec
@@ -253,7 +255,8 @@ fn condition(column: &RelationColumn, comparison: &ColumnComparison) -> Option<S
                 Comparator::Less | Comparator::LessOrEqual
             ) =>
         {
-            // A text can have any offset, so only its day tells something. Numbers and years with a sign come before all days.
+            // A text can have any offset, so only its day tells something. Numbers and years with a
+            // sign come before all days.
             let day = cast(value, &DataType::Date32)
                 .ok()?
                 .as_primitive::<Date32Type>()
@@ -298,7 +301,8 @@ pub(super) fn forget(shared: &SqlConnectorState, site: &DatabaseEndpoint, addres
 
 struct CopiedRowsReader {
     copied: Arc<CopiedRows>,
-    /// A run opens all sources before it reads one. So the snapshot ends when each of its sources has been read from.
+    /// A run opens all sources before it reads one. So the snapshot ends when each of its sources
+    /// has been read from.
     snapshot: Mutex<Option<Arc<SqlSnapshot>>>,
 }
 

@@ -1,7 +1,9 @@
-//! What differs between database systems: how to talk to them, what their catalogs say, and a few forms of SQL.
+//! What differs between database systems: how to talk to them, what their catalogs say, and a few
+//! forms of SQL.
 //!
-//! An error of the kind `InvalidData` means that the database does not accept the rows or the statement, and would not do so later either.
-//! `ResourceBusy` means that another program has a lock. No error may contain the value of a cell.
+//! An error of the kind `InvalidData` means that the database does not accept the rows or the
+//! statement, and would not do so later either. `ResourceBusy` means that another program has a
+//! lock. No error may contain the value of a cell.
 
 use super::site::TableAddress;
 use runi_model::ir::TableName;
@@ -60,7 +62,8 @@ pub(super) fn create_rows(
 
 /// A connection with an open transaction. Dropping it undoes all changes that are not committed.
 ///
-/// A session may keep its changes back until the commit, so no query may depend on them. In the statements, `t` is a row of the table, and `s` a staged one.
+/// A session may keep its changes back until the commit, so no query may depend on them. In the
+/// statements, `t` is a row of the table, and `s` a staged one.
 pub(super) trait SqlSession: Debug + Send {
     fn execute(&mut self, sql: &str) -> io::Result<()>;
 
@@ -85,18 +88,21 @@ pub(super) trait SqlSession: Debug + Send {
         self.execute("commit")
     }
 
-    /// Runs a statement that prepares a table for its rows. A system that cannot undo it runs it outside of the transaction.
+    /// Runs a statement that prepares a table for its rows. A system that cannot undo it runs it
+    /// outside of the transaction.
     fn define(&mut self, sql: &str) -> io::Result<()> {
         self.execute(sql)
     }
 
-    /// Keeps other sessions from getting the lock of this name until this one ends. Returns `false` if another one has it for `seconds`. A
-    /// transaction that writes to a file has all locks already.
+    /// Keeps other sessions from getting the lock of this name until this one ends. Returns `false`
+    /// if another one has it for `seconds`. A transaction that writes to a file has all locks
+    /// already.
     fn lock(&mut self, _name: &str, _seconds: u32) -> io::Result<bool> {
         Ok(true)
     }
 
-    /// Makes sure that no other load of the table is committed between now and the commit of this session. Returns `false` if one is in progress.
+    /// Makes sure that no other load of the table is committed between now and the commit of this
+    /// session. Returns `false` if one is in progress.
     fn hold(&mut self, address: &TableAddress) -> io::Result<bool> {
         self.lock(&address.lock("load"), 30)
     }
@@ -130,7 +136,8 @@ pub(super) trait SqlSession: Debug + Send {
     /// `None` if the table does not exist.
     fn describe(&mut self, table: &TableName) -> io::Result<Option<SqlRelation>>;
 
-    /// The name of a table whose rows a foreign key deletes or changes when rows of `table` are deleted.
+    /// The name of a table whose rows a foreign key deletes or changes when rows of `table` are
+    /// deleted.
     fn cascading_table(&mut self, _table: &TableName) -> io::Result<Option<String>> {
         Ok(None)
     }
@@ -141,7 +148,8 @@ pub(super) trait SqlSession: Debug + Send {
     /// The type of a new column that keeps all values, as [`RelationColumn::ty`] writes it.
     fn column_type(&self, ty: &DataType) -> String;
 
-    /// The type of a new text or binary column that is one of `parts` columns of an index, if it differs from [`SqlSession::column_type`].
+    /// The type of a new text or binary column that is one of `parts` columns of an index, if it
+    /// differs from [`SqlSession::column_type`].
     fn key_type(&self, _ty: &DataType, _parts: usize) -> Option<String> {
         None
     }
@@ -151,7 +159,8 @@ pub(super) trait SqlSession: Debug + Send {
         self.column_type(&DataType::Int64)
     }
 
-    /// The statement that creates a table. `index` has the columns by which loads find rows, unless they are the primary key.
+    /// The statement that creates a table. `index` has the columns by which loads find rows, unless
+    /// they are the primary key.
     fn create_table(&self, table: &str, parts: &str, _index: Option<&str>) -> String {
         format!("create table if not exists {table} ({parts})")
     }
@@ -165,7 +174,8 @@ pub(super) trait SqlSession: Debug + Send {
         Ok(quote_name(&column.name))
     }
 
-    /// The condition that the value `left` of `column` is exactly `right`, even if its collation ignores case or spaces.
+    /// The condition that the value `left` of `column` is exactly `right`, even if its collation
+    /// ignores case or spaces.
     fn equal(&self, column: &RelationColumn, left: &str, right: &str) -> String;
 
     /// An expression with the order of the values.
@@ -173,10 +183,12 @@ pub(super) trait SqlSession: Debug + Send {
         value.to_owned()
     }
 
-    /// An expression without null, which differs for rows with other values in these columns. Its text has only letters, digits and commas.
+    /// An expression without null, which differs for rows with other values in these columns. Its
+    /// text has only letters, digits and commas.
     fn fingerprint(&self, columns: &[&RelationColumn]) -> String;
 
-    /// Deletes the rows that have a partner in the subquery `rows`. The condition compares the columns `key`.
+    /// Deletes the rows that have a partner in the subquery `rows`. The condition compares the
+    /// columns `key`.
     fn delete_matching(&self, table: &str, _key: &[String], rows: &str, condition: &str) -> String {
         format!("delete from {table} t using {rows} s where {condition}")
     }
@@ -222,7 +234,8 @@ impl SqlRelation {
             .any(|index| !index.is_empty() && index.iter().all(|name| key.contains(name)))
     }
 
-    /// Adds the unique indexes from rows with the name of an index and of one of its columns. An expression has no name.
+    /// Adds the unique indexes from rows with the name of an index and of one of its columns. An
+    /// expression has no name.
     pub(super) fn add_unique(&mut self, rows: &[[String; 2]]) {
         for index in rows.chunk_by(|[first, _], [second, _]| first == second) {
             let names: Vec<String> = index.iter().map(|[_, name]| name.clone()).collect();
@@ -304,6 +317,7 @@ pub(super) fn refused(why: impl Into<String>) -> io::Error {
 }
 
 /// Explains the error for a second row with the same key, without the key.
-pub(super) const DUPLICATE: &str = "two rows would have the same key in a unique index of the table; its collation may ignore case, accents or \
-                                    spaces at the end; use `mode=merge` to replace rows, or a binary collation to keep such keys apart. \
-                                    If the `@key` has new fields, add them to the index";
+pub(super) const DUPLICATE: &str = "two rows would have the same key in a unique index of the \
+     table; its collation may ignore case, accents or spaces at the end; use `mode=merge` to \
+     replace rows, or a binary collation to keep such keys apart. If the `@key` has new fields, \
+     add them to the index";

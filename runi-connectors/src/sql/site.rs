@@ -44,7 +44,8 @@ pub(super) struct TableAddress {
     /// The address of the database, or the path of its file.
     database: String,
     pub(super) table: TableName,
-    /// The whole address. That of a file has a scheme too, which tells a publish journal its connector.
+    /// The whole address. That of a file has a scheme too, which tells a publish journal its
+    /// connector.
     pub(super) shown: String,
 }
 
@@ -78,7 +79,8 @@ impl TableAddress {
         self.table.to_string()
     }
 
-    /// One of Runi's own tables. In Snowflake, each schema has them, because a role often may write to only one.
+    /// One of Runi's own tables. In Snowflake, each schema has them, because a role often may write
+    /// to only one.
     pub(super) fn own(&self, name: &str) -> TableName {
         let schema = if self.system == DatabaseSystem::Snowflake {
             self.table.schema.clone()
@@ -264,7 +266,8 @@ impl SqlConnectorState {
                 since = Instant::now();
             } else if since.elapsed() > LOCK_TIMEOUT {
                 let why = format!(
-                    "another program has kept the file locked for {} s; close it there, and {LATER}",
+                    "another program has kept the file locked for {} s; close it there, and \
+                     {LATER}",
                     LOCK_TIMEOUT.as_secs()
                 );
                 return Err(failed(io::Error::new(ErrorKind::ResourceBusy, why)));

@@ -1,5 +1,5 @@
-//! Matches fields and columns. Snowflake stores a name without quotes in upper case, so there the case does not count. In the other systems,
-//! a column has exactly the name of its field.
+//! Matches fields and columns. Snowflake stores a name without quotes in upper case, so there the
+//! case does not count. In the other systems, a column has exactly the name of its field.
 
 use super::changes::SqlChanges;
 use super::session::SqlRelation;
@@ -15,7 +15,8 @@ pub(super) fn plain(system: DatabaseSystem, name: &str) -> String {
     }
 }
 
-/// The name of the column for a field. If a table has several spellings, the exact one wins, and then the one that needs no quotes.
+/// The name of the column for a field. If a table has several spellings, the exact one wins, and
+/// then the one that needs no quotes.
 fn column(field: &str, table: Option<&SqlRelation>) -> String {
     let upper = field.to_ascii_uppercase();
     let found = table.and_then(|table| {

@@ -1,6 +1,7 @@
 //! Files of SQLite.
 //!
-//! A file may come from somebody who is not trusted. So its views and triggers never run, and its virtual tables are not opened.
+//! A file may come from somebody who is not trusted. So its views and triggers never run, and its
+//! virtual tables are not opened.
 
 use super::session::{
     ColumnDomain, ROWS, RelationColumn, RowCallback, SessionAccess, SqlRelation, SqlSession,
@@ -27,7 +28,8 @@ pub(super) struct SqliteSession(Connection);
 
 impl SqliteSession {
     pub(super) fn open(path: &Path, access: SessionAccess) -> io::Result<Self> {
-        // A reader has to write too if it finds the journal of a killed writer. A file that is read-only is opened as such.
+        // A reader has to write too if it finds the journal of a killed writer. A file that is
+        // read-only is opened as such.
         let mut flags = OpenFlags::SQLITE_OPEN_READ_WRITE
             | OpenFlags::SQLITE_OPEN_NOFOLLOW
             | OpenFlags::SQLITE_OPEN_NO_MUTEX;
@@ -66,7 +68,8 @@ impl SqliteSession {
             .split("; ")
             .try_for_each(|sql| session.query(sql, &mut |_| Ok(())))?;
 
-        // SQLite would read the missing part of the last page as zeros. Larger pages may be written in parts of this size.
+        // SQLite would read the missing part of the last page as zeros. Larger pages may be written
+        // in parts of this size.
         let page = number(&mut session, "pragma page_size")?
             .map_or(1, i64::unsigned_abs)
             .clamp(1, 4096);
@@ -101,7 +104,8 @@ fn failed(error: rusqlite::Error) -> io::Error {
         | ErrorCode::TooBig
         | ErrorCode::Unknown => refused(text),
         ErrorCode::CannotOpen => io::Error::other(format!(
-            "{text}; check its permissions; in a directory that is read-only, it needs `pragma journal_mode = delete` instead of a write-ahead log"
+            "{text}; check its permissions; in a directory that is read-only, it needs \
+             `pragma journal_mode = delete` instead of a write-ahead log"
         )),
         ErrorCode::NotADatabase => {
             io::Error::other("the file is not an SQLite database; check `type=` and `path=`")
@@ -123,7 +127,8 @@ impl SqlSession for SqliteSession {
             let mut cells = Vec::with_capacity(numbers.len());
             for (at, number) in numbers.iter_mut().enumerate() {
                 number.clear();
-                // A float gets the shortest text that means it, so a decimal field accepts it only if nothing is rounded.
+                // A float gets the shortest text that means it, so a decimal field accepts it only
+                // if nothing is rounded.
                 cells.push(match row.get_ref(at).map_err(failed)? {
                     ValueRef::Null => None,
                     ValueRef::Text(bytes) | ValueRef::Blob(bytes) => Some(bytes),
@@ -171,7 +176,8 @@ impl SqlSession for SqliteSession {
     }
 
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
-        let query = "select name from main.sqlite_schema where type = 'table' and rootpage > 0 and substr(name, 1, 7) <> 'sqlite_'";
+        let query = "select name from main.sqlite_schema where type = 'table' and rootpage > 0 \
+             and substr(name, 1, 7) <> 'sqlite_'";
         Ok(texts(self, query)?
             .into_iter()
             .map(|[name]| TableName {
@@ -197,20 +203,23 @@ impl SqlSession for SqliteSession {
         };
         if is_stored != "1" {
             return Err(refused(
-                "it is a view or a virtual table, and Runi does not run the code in a database file; name a table",
+                "it is a view or a virtual table, and Runi does not run the code in a database \
+                 file; name a table",
             ));
         }
 
         let mut relation = SqlRelation::default();
         if has_row(self, &named("'trigger'"))? {
             relation.is_read_only = Some(
-                "the table has a trigger, and Runi does not run the code in a database file; write to another table",
+                "the table has a trigger, and Runi does not run the code in a database file; \
+                 write to another table",
             );
         }
 
         let columns = format!("pragma_table_xinfo({name}, 'main')");
         let query = format!(
-            "select name, lower(type), \"notnull\" or pk > 0, dflt_value is not null, pk > 0, hidden > 1 from {columns} order by cid"
+            "select name, lower(type), \"notnull\" or pk > 0, dflt_value is not null, pk > 0, \
+             hidden > 1 from {columns} order by cid"
         );
         for [name, ty, required, default, key, generated] in texts(self, &query)? {
             relation.columns.push(RelationColumn {
@@ -239,8 +248,9 @@ impl SqlSession for SqliteSession {
         relation.add_unique(&texts(
             self,
             &format!(
-                "select l.name, i.name from pragma_index_list({name}, 'main') l, pragma_index_info(l.name, 'main') i \
-                 where l.\"unique\" and not l.partial order by l.name, i.seqno"
+                "select l.name, i.name from pragma_index_list({name}, 'main') l, \
+                 pragma_index_info(l.name, 'main') i where l.\"unique\" and not l.partial order \
+                 by l.name, i.seqno"
             ),
         )?);
         Ok(Some(relation))
@@ -248,8 +258,9 @@ impl SqlSession for SqliteSession {
 
     fn cascading_table(&mut self, table: &TableName) -> io::Result<Option<String>> {
         let query = format!(
-            "select t.name from main.sqlite_schema t, pragma_foreign_key_list(t.name, 'main') f where t.type = 'table' and t.rootpage > 0 \
-             and f.\"table\" = {} collate nocase and f.on_delete not in ('NO ACTION', 'RESTRICT')",
+            "select t.name from main.sqlite_schema t, pragma_foreign_key_list(t.name, 'main') f \
+             where t.type = 'table' and t.rootpage > 0 and f.\"table\" = {} collate nocase and \
+             f.on_delete not in ('NO ACTION', 'RESTRICT')",
             literal(&table.name)
         );
         Ok(texts(self, &query)?.pop().map(|[name]| name))
@@ -279,7 +290,8 @@ impl SqlSession for SqliteSession {
     }
 
     fn equal(&self, _: &RelationColumn, left: &str, right: &str) -> String {
-        // The first part finds the row in an index. Without the `+`, `'07'` in a text column would be equal to the number 7.
+        // The first part finds the row in an index. Without the `+`, `'07'` in a text column would
+        // be equal to the number 7.
         format!("{left} = +{right} and {left} = +{right} collate binary")
     }
 
@@ -329,7 +341,8 @@ impl SqlSession for SqliteSession {
     }
 }
 
-/// A type of SQL for the values of a column. SQLite accepts any words as a type, and all of its numbers have 64 bits.
+/// A type of SQL for the values of a column. SQLite accepts any words as a type, and all of its
+/// numbers have 64 bits.
 fn declared(ty: &str) -> String {
     let (word, rest) = ty.split_at(ty.find('(').unwrap_or(ty.len()));
     let has = |parts: &[&str]| parts.iter().any(|part| ty.contains(part));

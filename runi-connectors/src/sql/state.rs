@@ -1,4 +1,5 @@
-//! Runi's own tables in a database: the log of loads, the checkpoints of sinks, and the markers of intervals.
+//! Runi's own tables in a database: the log of loads, the checkpoints of sinks, and the markers of
+//! intervals.
 
 use super::session::{LOAD, SqlSession, has_row, number, texts};
 use super::site::TableAddress;
@@ -15,7 +16,8 @@ const LOADS: &str = "runi_loads";
 const INTERVALS: &str = "runi_intervals";
 const CHECKPOINTS: &str = "runi_positions";
 
-/// The writer ID in [`CHECKPOINTS`] whose ID is the fingerprint of the key with which the keys of the rows are hashed.
+/// The writer ID in [`CHECKPOINTS`] whose ID is the fingerprint of the key with which the keys of
+/// the rows are hashed.
 pub(super) const MASK_KEY: &str = "mask key";
 
 /// The writer ID in [`CHECKPOINTS`] whose ID is the result of [`SqlTableState::inherited`].
@@ -28,7 +30,8 @@ pub(super) fn exists(session: &mut dyn SqlSession, address: &TableAddress) -> io
     Ok(session.describe(&address.own(CHECKPOINTS))?.is_some())
 }
 
-/// Creates the tables, unless they exist. [`CHECKPOINTS`] is the last one, so it tells that all of them do.
+/// Creates the tables, unless they exist. [`CHECKPOINTS`] is the last one, so it tells that all of
+/// them do.
 pub(super) fn create(session: &mut dyn SqlSession, address: &TableAddress) -> io::Result<()> {
     if exists(session, address)? {
         return Ok(());
@@ -43,8 +46,8 @@ pub(super) fn create(session: &mut dyn SqlSession, address: &TableAddress) -> io
         (
             LOADS,
             format!(
-                "number bigint not null, id {text}, inputs {text}, scenario {text}, run {text}, row_count bigint not null, \
-                 loaded_at {text}, primary key (target, number)"
+                "number bigint not null, id {text}, inputs {text}, scenario {text}, run {text}, \
+                 row_count bigint not null, loaded_at {text}, primary key (target, number)"
             ),
         ),
         (
@@ -150,7 +153,8 @@ impl SqlTableState {
     /// Forgets an earlier table of this name. Its loads stay in the log, under a random name.
     pub(super) fn forget(&self, session: &mut dyn SqlSession) -> io::Result<()> {
         let own = format!("where target = {} and {}", self.target, session.is_held());
-        // Its rows may be in a table with another name now, so the numbers of its loads must stay taken.
+        // Its rows may be in a table with another name now, so the numbers of its loads must stay
+        // taken.
         session.define(&format!(
             "update {} set target = '{}' {own}",
             self.loads,
@@ -161,7 +165,8 @@ impl SqlTableState {
             .try_for_each(|table| session.define(&format!("delete from {table} {own}")))
     }
 
-    /// Whether somebody else has removed all rows. In these systems, a table that was dropped and created again looks the same.
+    /// Whether somebody else has removed all rows. In these systems, a table that was dropped and
+    /// created again looks the same.
     pub(super) fn was_emptied(&self, session: &mut dyn SqlSession) -> io::Result<bool> {
         Ok(self.checkpoint_id(session, HAS_ROWS)?.is_some() && !has_row(session, &self.table)?)
     }
@@ -176,7 +181,8 @@ impl SqlTableState {
         } = self;
         session.execute(&format!("delete from {}", self.rows(positions, HAS_ROWS)))?;
         session.execute(&format!(
-            "insert into {positions} select {target}, {}, 1, '' from (select 1 as one from {table} limit 1) any_row",
+            "insert into {positions} select {target}, {}, 1, '' from (select 1 as one from \
+             {table} limit 1) any_row",
             literal(HAS_ROWS)
         ))
     }
@@ -198,7 +204,8 @@ impl SqlTableState {
         Ok(number(session, &format!("select max(number) from {}", self.loads))?.unwrap_or(0))
     }
 
-    /// The greatest number of a load that the rows had before the first load under this name. The table must have the column [`LOAD`].
+    /// The greatest number of a load that the rows had before the first load under this name. The
+    /// table must have the column [`LOAD`].
     pub(super) fn inherited(&self, session: &mut dyn SqlSession) -> io::Result<Option<i64>> {
         if self.last_number(session)? == 0 {
             return number(session, &format!("select max({LOAD}) from {}", self.table));
@@ -221,7 +228,8 @@ impl SqlTableState {
         .pop())
     }
 
-    /// The last load of a writer from before the table was renamed or copied. A copy from another database can have its number by chance.
+    /// The last load of a writer from before the table was renamed or copied. A copy from another
+    /// database can have its number by chance.
     pub(super) fn last_inherited(
         &self,
         session: &mut dyn SqlSession,
@@ -286,7 +294,8 @@ impl SqlTableState {
             .map(literal)
             .join(", ");
         session.execute(&format!(
-            "insert into {} (target, series, id, inputs, scenario, run, loaded_at, number, row_count) values ({}, {texts}, {}, {})",
+            "insert into {} (target, series, id, inputs, scenario, run, loaded_at, number, \
+             row_count) values ({}, {texts}, {}, {})",
             self.loads, self.target, load.number, load.rows
         ))
     }

@@ -1,4 +1,5 @@
-//! Converts staged rows to the parameters of statements, for systems that cannot read Parquet files.
+//! Converts staged rows to the parameters of statements, for systems that cannot read Parquet
+//! files.
 
 use super::session::StagedRows;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};

@@ -1,4 +1,5 @@
-//! Stages the rows of a sink in a file of the workspace, from which a transaction copies them later.
+//! Stages the rows of a sink in a file of the workspace, from which a transaction copies them
+//! later.
 
 use super::SqlConnectorState;
 use super::changes::SqlChanges;
@@ -24,7 +25,8 @@ struct SqlStagedLoad {
     site: DatabaseEndpoint,
     load: SqlLoad,
     interrupt: Arc<AtomicBool>,
-    /// It has the changes of the load after they are prepared. They are undone when its last sink is dropped without a commit.
+    /// It has the changes of the load after they are prepared. They are undone when its last sink
+    /// is dropped without a commit.
     transaction: Option<Arc<RunTransaction<Box<dyn SqlSession>>>>,
     output_lock: Arc<SqlTableLock>,
 }
@@ -122,7 +124,8 @@ pub(super) fn open(
     ))
 }
 
-/// For `map_err`: what the table does not accept is an error of the sink, and everything else one of the environment.
+/// For `map_err`: what the table does not accept is an error of the sink, and everything else one
+/// of the environment.
 fn failed<'a>(
     sink: &'a str,
     address: &'a TableAddress,

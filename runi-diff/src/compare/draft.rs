@@ -38,7 +38,8 @@ impl DraftItemDiff {
     }
 }
 
-/// The contracts that differ. Those that the other version may have in a file with errors are left out.
+/// The contracts that differ. Those that the other version may have in a file with errors are left
+/// out.
 pub(super) fn contracts(
     before: &ParsedFiles,
     after: &ParsedFiles,
@@ -105,7 +106,8 @@ fn contract_draft(
     })
 }
 
-/// Fills in the workspace's default for a contract without `@compatibility`, so that adding or removing the tag is compared by its effect.
+/// Fills in the workspace's default for a contract without `@compatibility`, so that adding or
+/// removing the tag is compared by its effect.
 fn with_default_compatibility(
     parsed: &ParsedContract,
     settings: &CompatibilitySettings,
@@ -123,7 +125,8 @@ fn with_default_compatibility(
     }
 }
 
-/// The scenarios and reusable steps that differ. Those that the other version may have in a file with errors are left out.
+/// The scenarios and reusable steps that differ. Those that the other version may have in a file
+/// with errors are left out.
 pub(super) fn features(
     before: &ParsedFiles,
     after: &ParsedFiles,

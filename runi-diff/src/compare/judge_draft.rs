@@ -195,7 +195,8 @@ impl DraftJudge<'_> {
     }
 }
 
-/// Locates findings about versions that are too low at the `@version`, or else at the contract's name.
+/// Locates findings about versions that are too low at the `@version`, or else at the contract's
+/// name.
 fn locate_versions(findings: &mut [DiffFinding], contract: &ParsedContract) {
     for change in findings
         .iter_mut()

@@ -1,5 +1,5 @@
-//! Compares bounds by value: `1.50` equals `1.5`, `min=0, exclusive=true` equals `min=1` for integers, and timestamps are compared
-//! across UTC offsets.
+//! Compares bounds by value: `1.50` equals `1.5`, `min=0, exclusive=true` equals `min=1` for
+//! integers, and timestamps are compared across UTC offsets.
 
 use bigdecimal::{BigDecimal, RoundingMode};
 use runi_model::contract::ValueRange;
@@ -11,7 +11,8 @@ use std::cmp::Ordering;
 pub(super) struct RangeBound {
     value: BigDecimal,
     exclusive: bool,
-    /// Whether this is a local time in another zone than UTC, which cannot be compared with an instant.
+    /// Whether this is a local time in another zone than UTC, which cannot be compared with an
+    /// instant.
     is_local: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Compares the SQL conditions of row rules.
 //!
-//! Conditions with the same text are equal. Otherwise an engine is created, which converts both to a canonical form: once with the types
-//! of the old version and once with those of the new one.
+//! Conditions with the same text are equal. Otherwise an engine is created, which converts both to
+//! a canonical form: once with the types of the old version and once with those of the new one.
 
 use super::MakeEngine;
 use runi_model::contract::{Contract, Field};
@@ -80,7 +80,8 @@ impl<'a> ConditionCache<'a> {
             .collect()
     }
 
-    /// Whether a changed rule gives the same result as before for every row without a value in the new optional fields.
+    /// Whether a changed rule gives the same result as before for every row without a value in the
+    /// new optional fields.
     pub(super) fn is_same_for_old_rows(&self, old: usize, new: usize) -> bool {
         let new_optional = self.new_optional_fields();
         if new_optional.is_empty() {
@@ -100,7 +101,8 @@ impl<'a> ConditionCache<'a> {
         old.relate(&new) == SqlEquivalence::Same
     }
 
-    /// Whether no existing row can violate a new rule, because the rule reads only new optional fields and accepts null for them.
+    /// Whether no existing row can violate a new rule, because the rule reads only new optional
+    /// fields and accepts null for them.
     pub(super) fn accepts_all_old_rows(&self, new: usize) -> bool {
         let new_contract = self.contracts[1];
         let new_optional = self.new_optional_fields();
@@ -148,7 +150,8 @@ impl<'a> ConditionCache<'a> {
     fn forms(&self, side: usize, rule: usize) -> Option<&CanonicalForms> {
         let cell = self.forms.get(side)?.get(rule)?;
         Some(cell.get_or_init(|| {
-            // The text of a rule uses the names of its own version. Canonical forms use the new names.
+            // The text of a rule uses the names of its own version. Canonical forms use the new
+            // names.
             let is_old = side == 0;
             let old_types = schema(self.contracts[0], |name| {
                 if is_old {
@@ -185,7 +188,8 @@ impl<'a> ConditionCache<'a> {
     }
 }
 
-/// The fields of a contract as columns. `name` translates their names to those that the condition uses.
+/// The fields of a contract as columns. `name` translates their names to those that the condition
+/// uses.
 fn schema<'n>(contract: &'n Contract, name: impl Fn(&'n String) -> &'n String) -> Schema {
     let columns = contract.fields.iter().map(|field| Column {
         name: name(&field.name).clone(),

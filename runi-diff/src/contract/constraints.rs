@@ -1,4 +1,5 @@
-//! Compares the constraints of a field (required, range, length, pattern, format), its default and its unit.
+//! Compares the constraints of a field (required, range, length, pattern, format), its default and
+//! its unit.
 
 use super::ContractComparison;
 use super::bounds::{BoundShift, RangeLimits, compare_numbers};
@@ -142,7 +143,8 @@ fn ranges(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     }
 }
 
-/// The values of an enum that became a string. If they satisfy a rule of the string, the rule changes nothing for producers.
+/// The values of an enum that became a string. If they satisfy a rule of the string, the rule
+/// changes nothing for producers.
 fn old_values<'f>(old: &'f Field, new: &Field) -> Option<&'f [String]> {
     match (&old.ty, &new.ty) {
         (DataType::Enum(values), DataType::String) => Some(values),
@@ -227,7 +229,8 @@ fn inequality(range: &ValueRange) -> String {
     }
 }
 
-/// Compares patterns by the strings that they match, if that can be decided. A field without a pattern matches every string.
+/// Compares patterns by the strings that they match, if that can be decided. A field without a
+/// pattern matches every string.
 fn pattern(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let [before, after] = [old, new].map(|field| {
         field

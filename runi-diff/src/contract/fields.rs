@@ -196,7 +196,8 @@ fn added(cx: &mut ContractComparison<'_>, field: &Field) {
         ),
     };
 
-    // Sources without the field continue to work, and no source can have it already, with values that do not fit.
+    // Sources without the field continue to work, and no source can have it already, with values
+    // that do not fit.
     let is_harmless = !field.is_required()
         && cx.new.contract.drift.missing != OnFail::Fail
         && old.drift.extra == OnFail::Fail;
@@ -227,8 +228,8 @@ fn renamed(cx: &mut ContractComparison<'_>, from: &str, to: &str) {
     .columns([from]);
 }
 
-/// Finds undeclared renames: a removed field and an added one in its place that differ only in their names. Each pair is one change,
-/// with the verdicts of both.
+/// Finds undeclared renames: a removed field and an added one in its place that differ only in
+/// their names. Each pair is one change, with the verdicts of both.
 fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &mut Vec<&Field>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let (old_slots, new_slots) = slots(old, new);
@@ -281,8 +282,8 @@ fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &
     added.retain(|field| !taken.contains(field.name.as_str()));
 }
 
-/// The position of each field in the old and in the new version: the number of fields above it that both versions have. Fields below the first
-/// of these that moved have no position.
+/// The position of each field in the old and in the new version: the number of fields above it that
+/// both versions have. Fields below the first of these that moved have no position.
 fn slots<'c>(
     old: &'c Contract,
     new: &'c Contract,

@@ -1,4 +1,5 @@
-//! Compares personal data, masks and access of fields, and classification and compliance of the contract.
+//! Compares personal data, masks and access of fields, and classification and compliance of the
+//! contract.
 
 use super::ContractComparison;
 use super::bounds::compare_numbers;

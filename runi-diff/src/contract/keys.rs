@@ -160,8 +160,8 @@ impl<'c> UniqueSets<'c> {
         }
     }
 
-    /// Whether these rules already reject every row that another one rejects. Every superset of a unique set is unique, but the rules must
-    /// also have the same effect on duplicates.
+    /// Whether these rules already reject every row that another one rejects. Every superset of a
+    /// unique set is unique, but the rules must also have the same effect on duplicates.
     fn implies(&self, columns: &KeyColumnSet, (key, contract): (&UniqueKey, &Contract)) -> bool {
         let policy = |key: &UniqueKey, contract: &Contract| key.on_fail.unwrap_or(contract.on_fail);
         let others = self.others.iter().map(|(set, (key, _))| (set, *key));

@@ -1,8 +1,8 @@
 //! Compares two versions of a contract by meaning.
 //!
-//! Fields are matched by name, and a rename counts only if `@renamed_from` declares it. Layout, comments, the order of tags and
-//! equivalent rewrites are ignored. Each change contains both values, the affected columns, and a question for current data if there
-//! is one.
+//! Fields are matched by name, and a rename counts only if `@renamed_from` declares it. Layout,
+//! comments, the order of tags and equivalent rewrites are ignored. Each change contains both
+//! values, the affected columns, and a question for current data if there is one.
 
 mod bounds;
 mod conditions;
@@ -32,7 +32,8 @@ use runi_model::sql::SqlEngine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Creates the engine that compares SQL by meaning. Called only if the text of two conditions differs.
+/// Creates the engine that compares SQL by meaning. Called only if the text of two conditions
+/// differs.
 pub type MakeEngine<'a> = &'a dyn Fn() -> Arc<dyn SqlEngine>;
 
 /// One version of a contract, with the locations of its parts.
@@ -65,7 +66,8 @@ impl<'a> LocatedContract<'a> {
         }
     }
 
-    /// The location of a part by its key, such as `field/id/@range`. An empty key gives the contract's name.
+    /// The location of a part by its key, such as `field/id/@range`. An empty key gives the
+    /// contract's name.
     fn span(&self, key: &str) -> Option<FileSpan> {
         let name = &self.contract.name;
         let key = if key.is_empty() {
@@ -255,7 +257,8 @@ impl ChangeBuilder<'_, '_> {
         self.with(|change| (change.consumer, change.producer) = (consumer, producer))
     }
 
-    /// The policy of a rule that was added or became stricter. If the rule only warns, it breaks nobody.
+    /// The policy of a rule that was added or became stricter. If the rule only warns, it breaks
+    /// nobody.
     fn policy(self, on_fail: Option<OnFail>) -> Self {
         let only_warns = on_fail.unwrap_or(self.cx.new.contract.on_fail) == OnFail::Warn;
         if only_warns {
@@ -268,7 +271,8 @@ impl ChangeBuilder<'_, '_> {
         }
     }
 
-    /// The old policy of a rule that was removed or became weaker. If the rule only warned, nobody could rely on it.
+    /// The old policy of a rule that was removed or became weaker. If the rule only warned, nobody
+    /// could rely on it.
     fn old_policy(self, on_fail: Option<OnFail>) -> Self {
         let only_warned = on_fail.unwrap_or(self.cx.old.contract.on_fail) == OnFail::Warn;
         if only_warned {
@@ -294,7 +298,8 @@ impl ChangeBuilder<'_, '_> {
     }
 }
 
-/// Declared renames from old to new names. One counts only if the old version has just the old name, and the new version just the new one.
+/// Declared renames from old to new names. One counts only if the old version has just the old
+/// name, and the new version just the new one.
 fn declared_renames(old: &Contract, new: &Contract) -> BTreeMap<String, String> {
     new.renamed
         .iter()

@@ -28,7 +28,8 @@ pub(super) fn compare(
     new: Option<OnFail>,
     owner: PolicyOwner<'_>,
 ) {
-    // If both versions use the contract's policy, its change is reported once for the whole contract.
+    // If both versions use the contract's policy, its change is reported once for the whole
+    // contract.
     if old.is_none() && new.is_none() {
         return;
     }
@@ -71,8 +72,8 @@ fn on_fail(cx: &mut ContractComparison<'_>, old: OnFail, new: OnFail, owner: Pol
 }
 
 pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
-    // The outer option is `None` if the version lacks the rule, and the inner one if the rule uses the contract's policy. A string has no
-    // values that an enum could reject.
+    // The outer option is `None` if the version lacks the rule, and the inner one if the rule uses
+    // the contract's policy. A string has no values that an enum could reject.
     let policies = |field: &Field| -> [Option<Option<OnFail>>; 8] {
         let rules = &field.rules;
         [

@@ -1,4 +1,5 @@
-//! Compares the tags of the contract itself: description, version, owner, service levels and compatibility.
+//! Compares the tags of the contract itself: description, version, owner, service levels and
+//! compatibility.
 
 use super::fields::{deprecation, description_change};
 use super::{ContractComparison, governance, policies};

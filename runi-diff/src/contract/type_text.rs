@@ -1,15 +1,18 @@
-//! Locates a nested field in the text of a type, so that a report can point at the changed part of a long line.
+//! Locates a nested field in the text of a type, so that a report can point at the changed part of
+//! a long line.
 
 use std::ops::Range;
 
-/// The byte range of a nested field, or of the closest parent that exists. `path` has the names below the column.
+/// The byte range of a nested field, or of the closest parent that exists. `path` has the names
+/// below the column.
 pub(crate) fn find_nested_field(ty: &str, path: &[&str]) -> Option<Range<usize>> {
     (1..=path.len())
         .rev()
         .find_map(|length| find_path(ty, 0, path.get(..length)?))
 }
 
-/// As [`find_nested_field`], but for exactly this path. `text` starts at `offset` in the whole type.
+/// As [`find_nested_field`], but for exactly this path. `text` starts at `offset` in the whole
+/// type.
 fn find_path(text: &str, offset: usize, path: &[&str]) -> Option<Range<usize>> {
     let (first, rest) = path.split_first()?;
     let open = text.find('<')?;

@@ -41,7 +41,8 @@ impl<'p> TypeLocation<'p> {
         }
     }
 
-    /// The question how many values of the column do not fit the new type. `None` for nested types, which cannot be checked.
+    /// The question how many values of the column do not fit the new type. `None` for nested types,
+    /// which cannot be checked.
     fn unfit_values(&self, new: &DataType) -> Option<ProbeQuery> {
         let is_scalar = !matches!(
             new,
@@ -181,8 +182,8 @@ pub(super) fn compare(
     }
 }
 
-/// Reports a type that cannot hold all values of the old one. If the old type cannot hold all values of the new one either, the change
-/// breaks both consumers and producers.
+/// Reports a type that cannot hold all values of the old one. If the old type cannot hold all
+/// values of the new one either, the change breaks both consumers and producers.
 fn narrowed(
     cx: &mut ContractComparison<'_>,
     location: &TypeLocation<'_>,
@@ -245,8 +246,9 @@ fn numbers(
     }
 }
 
-/// Compares the fields of a struct by name. They are always optional: sources may lack some or have others, regardless of `@drift`. So a
-/// source may already have a new field, with values that do not fit.
+/// Compares the fields of a struct by name. They are always optional: sources may lack some or have
+/// others, regardless of `@drift`. So a source may already have a new field, with values that do
+/// not fit.
 fn structs(
     cx: &mut ContractComparison<'_>,
     location: &TypeLocation<'_>,

@@ -19,7 +19,8 @@ pub(crate) fn named_arguments(args: &TagArgs) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// The named arguments of a source or sink in one spelling, without default values and those in `ignored`.
+/// The named arguments of a source or sink in one spelling, without default values and those in
+/// `ignored`.
 pub(super) fn options(args: &TagArgs, ignored: &[&str]) -> BTreeMap<String, String> {
     let mut options = named_arguments(args);
     let path = options.get("path").cloned().unwrap_or_default();

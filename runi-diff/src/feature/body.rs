@@ -145,7 +145,8 @@ fn guards(
             (
                 &W007,
                 format!(
-                    "the step now applies to rows where `{after}`, previously where `{before}`{ending}"
+                    "the step now applies to rows where `{after}`, previously where \
+                     `{before}`{ending}"
                 ),
             )
         }
@@ -196,7 +197,8 @@ fn actions(
         after: new_schemas.get(new_at).cloned().flatten(),
         bindings: bindings.clone(),
     };
-    // The same text has another meaning if it contains a view name that now belongs to another view.
+    // The same text has another meaning if it contains a view name that now belongs to another
+    // view.
     let is_same = |(old, new): &(&DoBlock, &DoBlock)| {
         let old = written(&old.action);
         same_tokens(&old, &written(&new.action)) && !has_renamed_view(&old, &cx.renamed)
@@ -418,7 +420,8 @@ fn assignments(
     let (old, new) = (by_target(old), by_target(new));
     let engine = cx.engine;
 
-    // An expression that can fail also decides which rows are quarantined. A parameter may be any column.
+    // An expression that can fail also decides which rows are quarantined. A parameter may be any
+    // column.
     let columns = |target: &str, old: Option<&Assignment>, new: Option<&Assignment>| {
         let can_fail = |assignment: Option<&Assignment>, schema: &Option<Schema>| {
             let Some((_, sql)) = assignment else {
@@ -578,7 +581,8 @@ pub(super) fn conditions(
         }
     }
 
-    // The rest differ in text and title. If their numbers are equal, assume that each one replaces the one at its position.
+    // The rest differ in text and title. If their numbers are equal, assume that each one replaces
+    // the one at its position.
     if removed.len() == added.len() {
         for (old, new) in removed.iter().zip(&added) {
             changed_condition(cx, part, rules, old, new, context);
@@ -646,7 +650,8 @@ fn changed_condition(
     );
 }
 
-/// Compares `@on_fail` of a step. Each version comes with the range of the whole step, for a step without the tag.
+/// Compares `@on_fail` of a step. Each version comes with the range of the whole step, for a step
+/// without the tag.
 pub(super) fn on_fail(
     cx: &mut FeatureComparison<'_>,
     part: &str,

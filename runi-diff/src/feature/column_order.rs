@@ -1,13 +1,14 @@
-//! Finds `select`s whose rows change because a view has its columns in another order, although their text is the same. A `*` in a `union`, the
-//! names in `with z(a, b)` and `order by 2` use columns by position.
+//! Finds `select`s whose rows change because a view has its columns in another order, although
+//! their text is the same. A `*` in a `union`, the names in `with z(a, b)` and `order by 2` use
+//! columns by position.
 
 use crate::text::listed;
 use runi_model::ir::{NodeId, Pipeline, QueryNode};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{SqlEngine, TypedQuery};
 
-/// Describes the effect of the new order on a `select` of the new version. `None` if it finds all columns by name. `old_schema` gives the
-/// columns that a view had before.
+/// Describes the effect of the new order on a `select` of the new version. `None` if it finds all
+/// columns by name. `old_schema` gives the columns that a view had before.
 pub(super) fn effect<'p>(
     engine: &dyn SqlEngine,
     new: &Pipeline,
@@ -31,7 +32,8 @@ pub(super) fn effect<'p>(
     ))
 }
 
-/// The new columns, with those that both versions have in their old order. `None` if that is the order they have.
+/// The new columns, with those that both versions have in their old order. `None` if that is the
+/// order they have.
 fn in_old_order(old: &Schema, new: &Schema) -> Option<Schema> {
     let mut common = old
         .columns
@@ -48,7 +50,8 @@ fn in_old_order(old: &Schema, new: &Schema) -> Option<Schema> {
     (columns != new.columns).then_some(Schema { columns })
 }
 
-/// Whether a `select` gives the same rows for both orders of the columns of its views. Its own columns are compared by name.
+/// Whether a `select` gives the same rows for both orders of the columns of its views. Its own
+/// columns are compared by name.
 fn has_same_rows(
     engine: &dyn SqlEngine,
     query: &QueryNode,

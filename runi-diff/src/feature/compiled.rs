@@ -1,8 +1,9 @@
 //! Compares what runs instead of what people wrote.
 //!
-//! The same text can run differently: another step can have the name that it uses, and an environment can replace an argument. So this
-//! module compares the compiled pipelines. Every field counts, except those that are removed here because they have no effect on rows or
-//! follow from other parts. A field that is new in the pipeline therefore counts from the start.
+//! The same text can run differently: another step can have the name that it uses, and an
+//! environment can replace an argument. So this module compares the compiled pipelines. Every field
+//! counts, except those that are removed here because they have no effect on rows or follow from
+//! other parts. A field that is new in the pipeline therefore counts from the start.
 
 use super::body::{self, BodyContext};
 use super::matching::{earlier_nodes, earlier_sinks, has_same_items};
@@ -52,7 +53,8 @@ pub(crate) fn differences(
     found
 }
 
-/// The old plan with the plugins of the new one, so that it differs only in other things, and what has changed about these plugins.
+/// The old plan with the plugins of the new one, so that it differs only in other things, and what
+/// has changed about these plugins.
 pub(crate) fn with_new_plugins(old: &Pipeline, new: &Pipeline) -> (Pipeline, BTreeSet<String>) {
     let (mut plan, mut messages) = (old.clone(), BTreeSet::new());
     for before in plan.plugins_mut() {
@@ -389,8 +391,9 @@ fn visible_columns(
     }
 }
 
-/// Splits a node into its body, which is compared by meaning, and the rest. The rest has no positions, and nothing that follows from other
-/// nodes. Its contracts have only their names, because their contents are compared on their own.
+/// Splits a node into its body, which is compared by meaning, and the rest. The rest has no
+/// positions, and nothing that follows from other nodes. Its contracts have only their names,
+/// because their contents are compared on their own.
 fn without_body(node: &PipelineNode) -> (PipelineNode, StepBody) {
     let mut rest = PipelineNode {
         id: NodeId(0),
@@ -444,8 +447,8 @@ fn only_name(binding: Option<&Arc<ContractBinding>>) -> Option<Arc<ContractBindi
     }))
 }
 
-/// A sink without what follows from its input and its contract. Masks also depend on the herd, so they are kept if both versions have the
-/// same contract.
+/// A sink without what follows from its input and its contract. Masks also depend on the herd, so
+/// they are kept if both versions have the same contract.
 fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
     let hash = |sink: &SinkNode| sink.contract.as_ref().map(|binding| binding.hash.clone());
     let has_same_contract = hash(sink) == hash(other);
@@ -486,8 +489,8 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
     }
 }
 
-/// A pipeline without its nodes and sinks, without checks and thresholds, which are compared one by one, and without what has no effect on
-/// rows.
+/// A pipeline without its nodes and sinks, without checks and thresholds, which are compared one by
+/// one, and without what has no effect on rows.
 fn without_parts(pipeline: &Pipeline, other: &Pipeline) -> Pipeline {
     Pipeline {
         feature: String::new(),

@@ -69,7 +69,8 @@ pub(super) fn compare(
     }
 
     for (key, old) in unmatched {
-        // If exactly one other domain has a new step with this name and version, the step moved there.
+        // If exactly one other domain has a new step with this name and version, the step moved
+        // there.
         let mut candidates = new_steps
             .keys()
             .filter(|other| (&other.name, other.version) == (&key.name, key.version))
@@ -327,8 +328,8 @@ fn columns(
     }
 }
 
-/// Compares bodies with the schema of the signature. Each parameter is a column that may have any value of its type, so bodies that are
-/// equivalent here are equivalent for every use of the step.
+/// Compares bodies with the schema of the signature. Each parameter is a column that may have any
+/// value of its type, so bodies that are equivalent here are equivalent for every use of the step.
 fn bodies(cx: &mut FeatureComparison<'_>, old: &StepDef, new: &StepDef) {
     let ((old_input, mut bindings), (new_input, new_bindings)) = (input_of(old), input_of(new));
     for binding in new_bindings {

@@ -1,4 +1,5 @@
-//! Matches the nodes and the sinks of two versions of a pipeline, which may have other names, and the items of two lists.
+//! Matches the nodes and the sinks of two versions of a pipeline, which may have other names, and
+//! the items of two lists.
 
 use runi_model::ir::{NodeId, Pipeline, PipelineNode, SinkNode};
 use std::mem::discriminant;
@@ -21,7 +22,8 @@ pub(crate) fn earlier_nodes(old: &Pipeline, new: &Pipeline) -> Vec<Option<NodeId
     earlier.collect()
 }
 
-/// The old sink of each new sink: the one with the same name, or else with the same path, or else the next one that is left.
+/// The old sink of each new sink: the one with the same name, or else with the same path, or else
+/// the next one that is left.
 pub(crate) fn earlier_sinks<'p>(old: &'p Pipeline, new: &Pipeline) -> Vec<Option<&'p SinkNode>> {
     let mut unmatched: Vec<&SinkNode> = old.sinks.iter().collect();
     let mut earlier: Vec<Option<&SinkNode>> = vec![None; new.sinks.len()];

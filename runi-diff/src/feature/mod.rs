@@ -1,7 +1,7 @@
 //! Compares the scenarios and reusable steps of two versions, matched by name.
 //!
-//! Moved files and equivalent rewrites of SQL are ignored. Changes are grouped by what they affect: logic, interface, verification,
-//! privacy or delivery.
+//! Moved files and equivalent rewrites of SQL are ignored. Changes are grouped by what they affect:
+//! logic, interface, verification, privacy or delivery.
 //!
 //! ```text
 //! scenario      sources, steps, windows
@@ -53,8 +53,9 @@ use std::collections::BTreeMap;
 
 /// The features of one version that may differ from the other version.
 ///
-/// Features that are equal in both versions may be left out, but then of both: a feature that only one side contains counts as added or
-/// removed. A scenario without a pipeline is compared by its text alone, without equivalent rewrites and privacy.
+/// Features that are equal in both versions may be left out, but then of both: a feature that only
+/// one side contains counts as added or removed. A scenario without a pipeline is compared by its
+/// text alone, without equivalent rewrites and privacy.
 #[derive(Debug, Clone, Default)]
 pub struct FeatureSet<'a> {
     /// Scenarios, each with the path of its file.

@@ -1,11 +1,13 @@
-//! Finds steps whose rows change because their input has a new column, although their text is the same. Such a column can be a key of a
-//! `natural join`, make rows differ in a `union`, or hide a column of an outer query.
+//! Finds steps whose rows change because their input has a new column, although their text is the
+//! same. Such a column can be a key of a `natural join`, make rows differ in a `union`, or hide a
+//! column of an outer query.
 
 use runi_model::ir::{NodeId, NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowsNode};
 use runi_model::schema::Schema;
 use runi_model::sql::{ColumnRef, LineageCertainty, SqlEngine};
 
-/// Describes the effect of new columns on a step that both versions have. `None` if it only passes them on.
+/// Describes the effect of new columns on a step that both versions have. `None` if it only passes
+/// them on.
 pub(super) fn effect(
     engine: &dyn SqlEngine,
     [old, new]: [(&Pipeline, &PipelineNode); 2],
@@ -93,7 +95,8 @@ fn query_effect(
         })
 }
 
-/// A guarded assignment leaves a column as it is in all other rows. If the input did not have the column, it was null there.
+/// A guarded assignment leaves a column as it is in all other rows. If the input did not have the
+/// column, it was null there.
 fn rows_effect(
     [(old_pipeline, old), (new_pipeline, new)]: [(&Pipeline, &RowsNode); 2],
 ) -> Option<String> {
@@ -113,6 +116,7 @@ fn rows_effect(
         .into_iter()
         .find(|(column, _)| added.contains(column))?;
     Some(format!(
-        "its input now has the column `{column}`, which keeps its value in the rows that the step does not change"
+        "its input now has the column `{column}`, which keeps its value in the rows that the \
+         step does not change"
     ))
 }

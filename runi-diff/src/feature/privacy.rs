@@ -1,6 +1,8 @@
-//! Finds sensitive columns that newly reach a sink or a quarantine, from the plans of both versions.
+//! Finds sensitive columns that newly reach a sink or a quarantine, from the plans of both
+//! versions.
 //!
-//! Columns are followed through renames and computations. Changed labels of a contract are reported by the comparison of contracts.
+//! Columns are followed through renames and computations. Changed labels of a contract are reported
+//! by the comparison of contracts.
 
 use super::FeatureComparison;
 use super::body::written;
@@ -167,7 +169,8 @@ pub(crate) fn describe_mask(mask: Option<&Mask>) -> String {
     )
 }
 
-/// Reports columns that are masked less because the sink has another contract. Changes within a contract are reported there.
+/// Reports columns that are masked less because the sink has another contract. Changes within a
+/// contract are reported there.
 fn weaker_masks(
     cx: &mut FeatureComparison<'_>,
     sink: &str,

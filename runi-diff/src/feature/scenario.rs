@@ -1,4 +1,5 @@
-//! Compares the sources, steps and windows of a scenario, and calls the sibling modules for the rest.
+//! Compares the sources, steps and windows of a scenario, and calls the sibling modules for the
+//! rest.
 
 use super::arguments::{changed_arguments, named_arguments, options};
 use super::body::{self, BodyContext, CHECKS, TitledCondition};
@@ -235,7 +236,8 @@ fn window(cx: &mut FeatureComparison<'_>, old: Option<&WindowTag>, new: Option<&
     );
 }
 
-/// Says at the change that causes it that a stream cannot go on. The changes of this scenario begin at `first`.
+/// Says at the change that causes it that a stream cannot go on. The changes of this scenario begin
+/// at `first`.
 fn lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
     let [Some(old), Some(new)] = cx.plans else {
         return;
@@ -363,7 +365,8 @@ fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
         false
     });
 
-    // One at the same location that does the same kind of thing to the same columns was renamed and changed.
+    // One at the same location that does the same kind of thing to the same columns was renamed and
+    // changed.
     let mut changed = Vec::new();
     removed.retain(|old_step| {
         let Some(new_step) = take_first(&mut added, |other| {
@@ -423,8 +426,8 @@ fn report_rename(cx: &mut FeatureComparison<'_>, old: &StepUse, new: &StepUse) {
     cx.report(&W018, new.view(), message, Some(old.range), Some(new.range));
 }
 
-/// Whether a step with another name and another body takes the place of an old one: it is between the same steps, has the same kinds of
-/// actions, and gives the same columns or more.
+/// Whether a step with another name and another body takes the place of an old one: it is between
+/// the same steps, has the same kinds of actions, and gives the same columns or more.
 fn is_changed_version(
     cx: &FeatureComparison<'_>,
     pairs: &[StepPair<'_>],
@@ -495,7 +498,8 @@ fn order(
     new: &ScenarioDef,
     pairs: &[StepPair<'_>],
 ) {
-    // Finds the longest subsequence of steps in unchanged order. All others moved. Each chain is the longest one that ends at its pair.
+    // Finds the longest subsequence of steps in unchanged order. All others moved. Each chain is
+    // the longest one that ends at its pair.
     let mut chains: Vec<Vec<usize>> = Vec::new();
     for (index, (_, (new_at, _))) in pairs.iter().enumerate() {
         let before = chains
@@ -537,7 +541,8 @@ fn order(
     }
 }
 
-/// Reports a changed input of a step, unless it follows from steps that were added, removed or moved.
+/// Reports a changed input of a step, unless it follows from steps that were added, removed or
+/// moved.
 fn input(
     cx: &mut FeatureComparison<'_>,
     (old, old_step): (&ScenarioDef, IndexedStep<'_>),

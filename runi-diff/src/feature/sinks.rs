@@ -78,7 +78,8 @@ pub(super) fn compare(
     matched
 }
 
-/// A sink of a switch. Each row of a step goes to the first sink whose condition it matches, or else to the one with `otherwise`.
+/// A sink of a switch. Each row of a step goes to the first sink whose condition it matches, or
+/// else to the one with `otherwise`.
 struct SwitchCase<'s> {
     sink: &'s SinkTag,
     /// The index of the sink in the other version.
@@ -105,7 +106,8 @@ fn cases<'s>(
     cases
 }
 
-/// Reports sinks that take rows from others, or leave rows to them, because they were added, removed or moved.
+/// Reports sinks that take rows from others, or leave rows to them, because they were added,
+/// removed or moved.
 fn switch(
     cx: &mut FeatureComparison<'_>,
     old: &ScenarioDef,
@@ -176,7 +178,8 @@ fn switch(
         if let Some(other) = new_cases.iter().skip(at + 1).find(is_overtaken) {
             let other = other.sink.base_name();
             let message = format!(
-                "the condition of the sink `{name}` is now evaluated before that of `{other}`, previously after it"
+                "the condition of the sink `{name}` is now evaluated before that of `{other}`, \
+                 previously after it"
             );
             cx.report(
                 &R005,
@@ -189,7 +192,8 @@ fn switch(
     }
 }
 
-/// The names of the sinks that both versions have and that get the rows which the case at this index leaves.
+/// The names of the sinks that both versions have and that get the rows which the case at this
+/// index leaves.
 fn later_cases(cases: &[SwitchCase<'_>], at: usize) -> Vec<String> {
     let after = cases.get(at).map(|case| case.sink.after);
     let later = cases

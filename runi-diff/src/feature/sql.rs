@@ -1,7 +1,8 @@
 //! Decides whether two SQL texts are equivalent.
 //!
-//! Texts with the same tokens are equivalent. Others are if the engine gives both the same canonical form, with the schema of each
-//! version. If no schema is known, only differences in layout, comments and keyword case are ignored.
+//! Texts with the same tokens are equivalent. Others are if the engine gives both the same
+//! canonical form, with the schema of each version. If no schema is known, only differences in
+//! layout, comments and keyword case are ignored.
 
 use super::matching::has_same_items;
 use runi_lang::ast::StepAction;
@@ -99,7 +100,8 @@ pub(super) fn relate_queries(
     }
 }
 
-/// The output columns that differ between two `select`s. Empty if their rows may differ too, or if this is unknown.
+/// The output columns that differ between two `select`s. Empty if their rows may differ too, or if
+/// this is unknown.
 pub(super) fn changed_columns(
     engine: &dyn SqlEngine,
     old: &str,
@@ -131,8 +133,9 @@ pub(super) fn has_renamed_view(sql: &str, renamed: &BTreeMap<String, String>) ->
         .any(|(old, new)| has_name(sql, old) || has_name(sql, new))
 }
 
-/// How a new list of conditions relates to an old one. Rows that do not fulfil a condition do not reach the next one, so the order matters if
-/// a condition can fail. Joining them with `and` is equivalent only if none of them can fail.
+/// How a new list of conditions relates to an old one. Rows that do not fulfil a condition do not
+/// reach the next one, so the order matters if a condition can fail. Joining them with `and` is
+/// equivalent only if none of them can fail.
 pub(super) fn relate_all(
     engine: &dyn SqlEngine,
     old: &[String],

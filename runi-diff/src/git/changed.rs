@@ -29,8 +29,8 @@ pub struct ChangedFile {
     pub path: Arc<str>,
     /// The old blob. `None` if the file was added.
     pub before: Option<Oid>,
-    /// The new blob. `None` if the file was removed. For the working copy this is the id that the content would get, so the repository
-    /// may not have the blob.
+    /// The new blob. `None` if the file was removed. For the working copy this is the id that the
+    /// content would get, so the repository may not have the blob.
     pub after: Option<Oid>,
 }
 
@@ -38,11 +38,11 @@ pub struct ChangedFile {
 pub(super) type BlobIds = BTreeMap<Arc<str>, gix::ObjectId>;
 
 impl GitRepository {
-    /// The changed workspace files and `Runi.toml`, sorted by path. Each side has its own scope, because its `Runi.toml` defines which
-    /// files belong to the workspace.
+    /// The changed workspace files and `Runi.toml`, sorted by path. Each side has its own scope,
+    /// because its `Runi.toml` defines which files belong to the workspace.
     ///
-    /// Commits are compared by tree id, and only subtrees that differ are opened. In the working copy, only files whose index entry is
-    /// outdated are read.
+    /// Commits are compared by tree id, and only subtrees that differ are opened. In the working
+    /// copy, only files whose index entry is outdated are read.
     ///
     /// # Errors
     /// If a side cannot be read; see also [`Self::index_tree`] and [`GitError::NoWorkingCopy`].
@@ -55,7 +55,8 @@ impl GitRepository {
         self.diff(base, head, scopes).map(|(changed, _)| changed)
     }
 
-    /// As [`Self::changed_files`]. Also returns a diagnostic for each file of the new side that is not read, such as a link.
+    /// As [`Self::changed_files`]. Also returns a diagnostic for each file of the new side that is
+    /// not read, such as a link.
     pub(crate) fn diff(
         &self,
         base: &GitSide,
@@ -105,7 +106,8 @@ impl GitRepository {
         })
     }
 
-    /// The workspace files of a side and `Runi.toml`, and diagnostics for files that are not read. `side` is `None` for the working copy.
+    /// The workspace files of a side and `Runi.toml`, and diagnostics for files that are not read.
+    /// `side` is `None` for the working copy.
     fn blob_ids(
         &self,
         dirs: &DirReader,

@@ -1,10 +1,12 @@
 //! Reads `CODEOWNERS` by GitHub's documented rules.
 //!
-//! The first existing file of `.github/CODEOWNERS`, `CODEOWNERS` and `docs/CODEOWNERS` is used. Patterns have the syntax of `.gitignore`
-//! without `!`, `[…]` and `\#`, and are case-sensitive. The last matching pattern decides, and one without owners removes them. Invalid
-//! lines are ignored.
+//! The first existing file of `.github/CODEOWNERS`, `CODEOWNERS` and `docs/CODEOWNERS` is used.
+//! Patterns have the syntax of `.gitignore` without `!`, `[…]` and `\#`, and are case-sensitive.
+//! The last matching pattern decides, and one without owners removes them. Invalid lines are
+//! ignored.
 //!
-//! See the [CODEOWNERS syntax](https://docs.github.com/en/repositories/managing-your-repositorys-settings-and-features/customizing-your-repository/about-code-owners).
+//! See the [CODEOWNERS
+//! syntax](https://docs.github.com/en/repositories/managing-your-repositorys-settings-and-features/customizing-your-repository/about-code-owners).
 
 use super::dir::TreeEntry;
 use super::error::GitError;
@@ -46,7 +48,8 @@ impl CodeOwners {
         }
     }
 
-    /// The owners of a workspace file as in `CODEOWNERS`: `@user`, `@organization/team` or an email address.
+    /// The owners of a workspace file as in `CODEOWNERS`: `@user`, `@organization/team` or an email
+    /// address.
     #[must_use]
     pub fn owners_of(&self, path: &str) -> &[String] {
         let path = join(&self.prefix, path);
@@ -66,7 +69,8 @@ impl CodeOwners {
     }
 }
 
-/// Splits a line into words. `\ ` is a space inside a word, and `#` at the start of a word begins a comment.
+/// Splits a line into words. `\ ` is a space inside a word, and `#` at the start of a word begins a
+/// comment.
 fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = String::new();
@@ -149,7 +153,8 @@ impl CodeOwnersRule {
 }
 
 impl GitTree {
-    /// Reads `CODEOWNERS` from this commit. For a pull request use the base, so that authors cannot choose their own approvers.
+    /// Reads `CODEOWNERS` from this commit. For a pull request use the base, so that authors cannot
+    /// choose their own approvers.
     ///
     /// # Errors
     /// If the tree cannot be read.

@@ -22,7 +22,8 @@ pub(super) struct InvalidEntryName {
     pub(super) escaped: String,
 }
 
-/// The maximum number of entries per walk, because a few small objects can describe a tree with billions of files.
+/// The maximum number of entries per walk, because a few small objects can describe a tree with
+/// billions of files.
 pub(super) const MAX_ENTRIES: usize = 1_000_000;
 
 #[derive(Debug, Clone)]
@@ -135,8 +136,8 @@ pub(super) struct DirSummary {
 
 /// Validates the name of an entry. The error contains the name with escaped characters.
 ///
-/// Invalid names are those that are unsafe on another system or in a terminal: `.`, `..`, `.git`, and names with slashes, backslashes,
-/// control characters or invalid UTF-8.
+/// Invalid names are those that are unsafe on another system or in a terminal: `.`, `..`, `.git`,
+/// and names with slashes, backslashes, control characters or invalid UTF-8.
 pub(super) fn valid_name(name: &[u8]) -> Result<&str, InvalidEntryName> {
     let invalid = || InvalidEntryName {
         escaped: String::from_utf8_lossy(name)
@@ -154,7 +155,8 @@ pub(super) fn valid_name(name: &[u8]) -> Result<&str, InvalidEntryName> {
     }
 }
 
-/// The cache size for decoded directories, in entries. The directories of a long history do not fit into memory.
+/// The cache size for decoded directories, in entries. The directories of a long history do not fit
+/// into memory.
 const DIR_CACHE_SIZE: usize = 400_000;
 
 /// The cache size for tree objects, in bytes.

@@ -101,7 +101,8 @@ fn first_five(names: &[String]) -> String {
     shown.join(", ")
 }
 
-const SHALLOW_CLONE_HELP: &str = "run `git fetch --unshallow` or `git fetch --deepen=200`; in GitHub Actions, set `fetch-depth: 0` for `actions/checkout`";
+const SHALLOW_CLONE_HELP: &str = "run `git fetch --unshallow` or `git fetch --deepen=200`; in \
+     GitHub Actions, set `fetch-depth: 0` for `actions/checkout`";
 
 impl GitError {
     #[must_use]
@@ -130,17 +131,31 @@ impl GitError {
     #[must_use]
     pub fn help(&self) -> String {
         match self {
-            Self::NotARepository { .. } => "run `git init` and commit the workspace, or compare two directories".to_owned(),
-            Self::NotOwned { path } => {
-                format!("if you trust it, run `git config --global --add safe.directory {}`", path.display())
+            Self::NotARepository { .. } => {
+                "run `git init` and commit the workspace, or compare two directories".to_owned()
             }
-            Self::NoWorkingCopy { .. } => "name two commits to compare, such as `v1.0.0..HEAD`".to_owned(),
+            Self::NotOwned { path } => {
+                format!(
+                    "if you trust it, run `git config --global --add safe.directory {}`",
+                    path.display()
+                )
+            }
+            Self::NoWorkingCopy { .. } => {
+                "name two commits to compare, such as `v1.0.0..HEAD`".to_owned()
+            }
             Self::NotLinked { working_copy, .. } => {
                 let directory = working_copy.display();
-                format!("if you trust it, run `git -C {directory} config core.worktree {directory}`")
+                format!(
+                    "if you trust it, run \
+                     `git -C {directory} config core.worktree {directory}`"
+                )
             }
             Self::Unborn { .. } => "create a commit first".to_owned(),
-            Self::UnknownRevision { similar, is_shallow, revision } => match similar.split_first() {
+            Self::UnknownRevision {
+                similar,
+                is_shallow,
+                revision,
+            } => match similar.split_first() {
                 Some((first, [])) => format!("did you mean `{first}`?"),
                 Some(_) => format!("did you mean one of {}?", first_five(similar)),
                 None if *is_shallow => {
@@ -149,33 +164,59 @@ impl GitError {
                         SHALLOW_CLONE_HELP.trim_start_matches("run ")
                     )
                 }
-                None => "run `git branch --all` and `git tag` to list revisions, or `git fetch` to get new ones".to_owned(),
+                None => "run `git branch --all` and `git tag` to list revisions, or `git fetch` \
+                     to get new ones"
+                    .to_owned(),
             },
-            Self::AmbiguousRevision { candidates, .. } => format!("use more digits: {}", first_five(candidates)),
-            Self::TagAndBranch { name, branch } => format!("write `{branch}` or `refs/tags/{name}`"),
+            Self::AmbiguousRevision { candidates, .. } => {
+                format!("use more digits: {}", first_five(candidates))
+            }
+            Self::TagAndBranch { name, branch } => {
+                format!("write `{branch}` or `refs/tags/{name}`")
+            }
             Self::NotACommit { .. } => "name a commit, a branch or a tag".to_owned(),
             Self::MissingHistory { .. } => SHALLOW_CLONE_HELP.to_owned(),
             Self::UnrelatedHistories { .. } => "name the commit to compare with".to_owned(),
-            Self::NoDefaultBranch { remote: Some(remote) } => format!(
-                "run `git fetch {remote} main:refs/remotes/{remote}/main`, or name the branch to compare with; \
-                 `git remote set-head {remote} --auto` sets the default branch"
+            Self::NoDefaultBranch {
+                remote: Some(remote),
+            } => format!(
+                "run `git fetch {remote} main:refs/remotes/{remote}/main`, or name the branch to \
+                 compare with; `git remote set-head {remote} --auto` sets the default branch"
             ),
             Self::NoDefaultBranch { remote: None } => "name the branch to compare with".to_owned(),
-            Self::Unmerged { .. } => "resolve the conflicts and run `git add`, or run `git merge --abort`".to_owned(),
-            Self::MissingObject { is_partial_clone: true, .. } => {
-                "this is a partial clone: run `git fetch --refetch --no-filter`, or clone without `--filter`".to_owned()
+            Self::Unmerged { .. } => {
+                "resolve the conflicts and run `git add`, or run `git merge --abort`".to_owned()
             }
-            Self::MissingObject { is_partial_clone: false, .. } => {
+            Self::MissingObject {
+                is_partial_clone: true,
+                ..
+            } => "this is a partial clone: run `git fetch --refetch --no-filter`, or clone \
+                 without `--filter`"
+                .to_owned(),
+            Self::MissingObject {
+                is_partial_clone: false,
+                ..
+            } => {
                 "run `git fsck` to find missing objects, and `git fetch` to restore them".to_owned()
             }
-            Self::Damaged { .. } => "run `git fsck`; if it reports errors, clone the repository again".to_owned(),
+            Self::Damaged { .. } => {
+                "run `git fsck`; if it reports errors, clone the repository again".to_owned()
+            }
             Self::FetchFailed { address, .. } => {
                 // People paste this into a shell.
-                let is_plain = address.chars().all(|c| c.is_ascii_alphanumeric() || "/:.@_-+~%=".contains(c)) && !address.starts_with('-');
+                let is_plain = address
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || "/:.@_-+~%=".contains(c))
+                    && !address.starts_with('-');
                 let address = if is_plain { address } else { "ADDRESS" };
-                format!("run `git ls-remote {address}` to see what it has, and whether you may read it")
+                format!(
+                    "run `git ls-remote {address}` to see what it has, and whether you may \
+                     read it"
+                )
             }
-            Self::Unreadable { .. } => "run `git status` in the workspace, and fix the error that it reports".to_owned(),
+            Self::Unreadable { .. } => "run `git status` in the workspace, and fix the error \
+                 that it reports"
+                .to_owned(),
         }
     }
 

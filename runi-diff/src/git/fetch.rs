@@ -1,4 +1,5 @@
-//! Fetches a commit of another repository. Git itself does this, because it knows the user's credentials, proxies and keys.
+//! Fetches a commit of another repository. Git itself does this, because it knows the user's
+//! credentials, proxies and keys.
 
 use super::error::GitError;
 use super::repository::GitRepository;
@@ -6,8 +7,8 @@ use super::revision::GitCommit;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Fetches one commit into an empty directory, which becomes a bare repository. `reference` is a full name, such as
-/// `refs/tags/v1.0.0`, a revision in hex digits, or `HEAD`.
+/// Fetches one commit into an empty directory, which becomes a bare repository. `reference` is a
+/// full name, such as `refs/tags/v1.0.0`, a revision in hex digits, or `HEAD`.
 ///
 /// # Errors
 /// If `git` is not installed, the repository cannot be reached, or it does not have the revision.

@@ -59,7 +59,8 @@ impl DirBuilder {
 }
 
 impl GitRepository {
-    /// The index as a tree. An unmerged workspace file is an error. For other unmerged files, our version is used.
+    /// The index as a tree. An unmerged workspace file is an error. For other unmerged files, our
+    /// version is used.
     pub(super) fn index_snapshot(&self, dirs: &DirReader) -> Result<TreeSnapshot, GitError> {
         let Some(index) = self.read_index()? else {
             return Ok(TreeSnapshot {
@@ -148,7 +149,8 @@ impl GitRepository {
         }))
     }
 
-    /// Converts a repository path to a workspace path. `None` for files outside the workspace and invalid names.
+    /// Converts a repository path to a workspace path. `None` for files outside the workspace and
+    /// invalid names.
     pub(super) fn workspace_path<'p>(&self, path: &'p [u8]) -> Option<&'p str> {
         let path = std::str::from_utf8(path).ok()?;
         if self.prefix.is_empty() {
@@ -162,7 +164,8 @@ impl GitRepository {
         join(&self.prefix, path)
     }
 
-    /// Git's options for comparing files with the index. Nanoseconds are always compared: at worst, an unchanged file is read.
+    /// Git's options for comparing files with the index. Nanoseconds are always compared: at worst,
+    /// an unchanged file is read.
     pub(super) fn stat_options(&self) -> Result<gix::index::entry::stat::Options, GitError> {
         let options = self
             .odb

@@ -1,6 +1,7 @@
 //! Lists the commits that changed a set of files, newest first.
 //!
-//! See the [rules of history simplification](https://git-scm.com/docs/git-log#_history_simplification).
+//! See the [rules of history
+//! simplification](https://git-scm.com/docs/git-log#_history_simplification).
 
 use super::dir::{DirReader, DirRef, TreeEntry};
 use super::error::GitError;
@@ -35,15 +36,17 @@ pub struct LogEntry {
 
 /// A lazy iterator over the history of a subject.
 ///
-/// It lists the same commits as `git log -- PATH`: if a merge took the subject unchanged from one parent, only that parent is followed. A
-/// merge is listed if its version differs from those of all parents. Commits are sorted by time. Trees are compared by id, so commits that
-/// did not change the subject are cheap.
+/// It lists the same commits as `git log -- PATH`: if a merge took the subject unchanged from one
+/// parent, only that parent is followed. A merge is listed if its version differs from those of all
+/// parents. Commits are sorted by time. Trees are compared by id, so commits that did not change
+/// the subject are cheap.
 #[derive(Debug)]
 pub struct CommitLog {
     repository: GitRepository,
     dirs: DirReader,
     subject: LogSubject,
-    /// The last commit is the next one: the newest, and among those of the same second, the one queued first.
+    /// The last commit is the next one: the newest, and among those of the same second, the one
+    /// queued first.
     queue: BTreeMap<(i64, Reverse<usize>), GitCommit>,
     /// All commits that were ever in the queue.
     queued: FxHashSet<Oid>,
@@ -149,8 +152,9 @@ impl CommitLog {
 
     /// As [`Self::step`], but prefetches older commits if that was slow.
     ///
-    /// Packs store versions of a directory as chains of deltas. If the newest version is at the end of the chain, reading backwards in time
-    /// rebuilds each version from the start of the chain. Reading forwards needs only one delta per version.
+    /// Packs store versions of a directory as chains of deltas. If the newest version is at the end
+    /// of the chain, reading backwards in time rebuilds each version from the start of the chain.
+    /// Reading forwards needs only one delta per version.
     fn step_with_prefetch(&mut self, commit: GitCommit) -> Result<Option<LogEntry>, GitError> {
         let parent = commit
             .parents
@@ -168,7 +172,8 @@ impl CommitLog {
         Ok(entry)
     }
 
-    /// Reads the directories of older commits into the cache, oldest first. Errors are ignored here, because a later read reports them.
+    /// Reads the directories of older commits into the cache, oldest first. Errors are ignored
+    /// here, because a later read reports them.
     fn prefetch(&mut self, from: Oid) {
         let mut trees = Vec::with_capacity(PREFETCHED_COMMITS);
         let mut next = Some(from);

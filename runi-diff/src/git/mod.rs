@@ -1,4 +1,5 @@
-//! Reads git history without a checkout: commits and the index as file trees, and the differences between them.
+//! Reads git history without a checkout: commits and the index as file trees, and the differences
+//! between them.
 //!
 //! ```text
 //! repository    finds the repository of a workspace and checks its owner
@@ -20,8 +21,9 @@
 //! sparse        files that a sparse checkout leaves out
 //! ```
 //!
-//! This module never writes, starts no process, and never uses a path from a commit as a path on disk. It reads the working copy only
-//! inside workspaces, and does not follow symbolic links and submodules.
+//! This module never writes, starts no process, and never uses a path from a commit as a path on
+//! disk. It reads the working copy only inside workspaces, and does not follow symbolic links and
+//! submodules.
 //!
 //! See the [git repository layout](https://git-scm.com/docs/gitrepository-layout).
 

@@ -9,11 +9,12 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// The maximum size of a tree, a commit or the index, in bytes. A directory of a million files is smaller.
+/// The maximum size of a tree, a commit or the index, in bytes. A directory of a million files is
+/// smaller.
 pub(super) const MAX_OBJECT_SIZE: u64 = 256 * 1024 * 1024;
 
-/// The cache size of each handle for decoded pack entries, in bytes. Without a cache, each version of a directory would be rebuilt from
-/// the start of its delta chain.
+/// The cache size of each handle for decoded pack entries, in bytes. Without a cache, each version
+/// of a directory would be rebuilt from the start of its delta chain.
 const PACK_CACHE_SIZE: usize = 48 * 1024 * 1024;
 
 /// gix's LRU cache, with a miss counter that tells history walks when to prefetch.
@@ -57,7 +58,8 @@ impl fmt::Display for Oid {
     }
 }
 
-/// The object database of one repository. Its handles cannot be shared between threads, so there is a pool of them.
+/// The object database of one repository. Its handles cannot be shared between threads, so there is
+/// a pool of them.
 pub(super) struct Odb {
     shared: gix::ThreadSafeRepository,
     idle_handles: Mutex<Vec<gix::Repository>>,
@@ -79,7 +81,8 @@ impl Odb {
         }
     }
 
-    /// Calls `read` with a handle from the pool. There are never more handles than concurrent callers.
+    /// Calls `read` with a handle from the pool. There are never more handles than concurrent
+    /// callers.
     pub(super) fn with<T>(&self, read: impl FnOnce(&gix::Repository) -> T) -> T {
         let idle = lock(&self.idle_handles).pop();
         let handle = idle.unwrap_or_else(|| self.new_handle());
@@ -140,7 +143,8 @@ impl Odb {
     }
 }
 
-/// The message of a `gix` error on one line, without the text of the file that it could not read: the file may be a link to another one.
+/// The message of a `gix` error on one line, without the text of the file that it could not read:
+/// the file may be a link to another one.
 pub(super) fn reason(error: &gix::Error) -> String {
     let mut text = error.to_string();
     let cause = error.probable_cause().to_string();

@@ -42,14 +42,16 @@ impl GitHead {
 }
 
 impl GitRepository {
-    /// Finds the closest repository at or above the workspace's directory. It may be a linked worktree, a submodule, or a bare repository,
-    /// in which only commits can be read.
+    /// Finds the closest repository at or above the workspace's directory. It may be a linked
+    /// worktree, a submodule, or a bare repository, in which only commits can be read.
     ///
-    /// `GIT_DIR` is ignored, because it refers to the current directory and not to the workspace. `GIT_INDEX_FILE` is respected, so that a
-    /// pre-commit hook sees the files that will be committed.
+    /// `GIT_DIR` is ignored, because it refers to the current directory and not to the workspace.
+    /// `GIT_INDEX_FILE` is respected, so that a pre-commit hook sees the files that will be
+    /// committed.
     ///
     /// # Errors
-    /// If there is no repository, it belongs to another user, the workspace is not in its working copy, or it cannot be read.
+    /// If there is no repository, it belongs to another user, the workspace is not in its working
+    /// copy, or it cannot be read.
     pub fn discover(workspace_root: &Path) -> Result<Self, GitError> {
         let not_found = || GitError::NotARepository {
             path: workspace_root.to_path_buf(),

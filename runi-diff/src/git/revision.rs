@@ -51,8 +51,9 @@ const MAX_LENGTH: usize = 1_000;
 const COMMON_DEFAULT_BRANCHES: [&str; 3] = ["main", "master", "trunk"];
 
 impl GitRepository {
-    /// Resolves a revision: a branch, a tag, a remote branch, or an id or its first digits. Suffixes such as `HEAD~3`, `main^2` and
-    /// `main@{yesterday}` are supported. In `:/text` and `^{/text}`, the text is literal and not a pattern.
+    /// Resolves a revision: a branch, a tag, a remote branch, or an id or its first digits.
+    /// Suffixes such as `HEAD~3`, `main^2` and `main@{yesterday}` are supported. In `:/text` and
+    /// `^{/text}`, the text is literal and not a pattern.
     ///
     /// # Errors
     /// If the revision is unknown, is not a commit, or is missing from a shallow clone.
@@ -95,7 +96,8 @@ impl GitRepository {
     /// The best common ancestor, as in `git merge-base`.
     ///
     /// # Errors
-    /// If there is none, either because the histories are unrelated or because a shallow clone does not contain it.
+    /// If there is none, either because the histories are unrelated or because a shallow clone does
+    /// not contain it.
     pub fn merge_base(&self, one: &GitCommit, other: &GitCommit) -> Result<GitCommit, GitError> {
         self.odb.with(|repo| {
             let base = repo
@@ -118,8 +120,8 @@ impl GitRepository {
         })
     }
 
-    /// Parses a range: `A..B` compares both commits, `A...B` compares `B` with their merge base, and `A` is only the old side. An omitted
-    /// side of a range is `HEAD`.
+    /// Parses a range: `A..B` compares both commits, `A...B` compares `B` with their merge base,
+    /// and `A` is only the old side. An omitted side of a range is `HEAD`.
     ///
     /// # Errors
     /// As [`Self::resolve`] and [`Self::merge_base`].
@@ -164,7 +166,8 @@ impl GitRepository {
 
     /// Finds the branch that changes are compared with, in this order:
     /// 1. `HEAD` of the remote (`origin`, or else the only one);
-    /// 2. the branch in `init.defaultBranch`, `main`, `master` or `trunk`, each first in the remote and then locally;
+    /// 2. the branch in `init.defaultBranch`, `main`, `master` or `trunk`, each first in the remote
+    ///    and then locally;
     /// 3. the only branch of a repository without remotes.
     ///
     /// # Errors
@@ -210,7 +213,8 @@ impl GitRepository {
             }
 
             for name in &wanted {
-                // A remote's `HEAD` may point to a deleted branch, and the configured name may be invalid.
+                // A remote's `HEAD` may point to a deleted branch, and the configured name may be
+                // invalid.
                 let Ok(Some(reference)) = repo.try_find_reference(name.as_str()) else {
                     continue;
                 };
@@ -258,7 +262,8 @@ fn without_suffix(revision: &str) -> &str {
     }
 }
 
-/// Git prefers a tag to a branch with the same name. Then whoever can push a tag could choose what a pull request is compared with.
+/// Git prefers a tag to a branch with the same name. Then whoever can push a tag could choose what
+/// a pull request is compared with.
 fn check_tag(repo: &gix::Repository, name: &str) -> Result<(), GitError> {
     let target = |full: &str| {
         Some(
@@ -344,7 +349,8 @@ fn default_branch(
     Ok(Some(DefaultBranch { name, commit }))
 }
 
-/// Splits a range into its sides, and returns whether it has three dots. Dots inside `{…}` belong to a revision.
+/// Splits a range into its sides, and returns whether it has three dots. Dots inside `{…}` belong
+/// to a revision.
 fn split_range(text: &str) -> Option<(&str, &str, bool)> {
     let mut depth = 0_usize;
     for (at, c) in text.char_indices() {
@@ -453,7 +459,8 @@ fn reference_names(repo: &gix::Repository) -> BTreeSet<String> {
         .collect()
 }
 
-/// The error for an unknown revision. Suggests remote branches of the same name, longer names and similar spellings.
+/// The error for an unknown revision. Suggests remote branches of the same name, longer names and
+/// similar spellings.
 fn unknown_revision(repo: &gix::Repository, revision: &str) -> GitError {
     let shortened: String = revision
         .chars()

@@ -26,7 +26,8 @@ struct SparseWorkingCopy {
 }
 
 impl GitRepository {
-    /// The workspace files on disk. Files that a sparse checkout leaves out are read from the index.
+    /// The workspace files on disk. Files that a sparse checkout leaves out are read from the
+    /// index.
     ///
     /// # Errors
     /// If there is no working copy or the index cannot be read.
@@ -82,7 +83,8 @@ impl FileTree for SparseWorkingCopy {
         self.disk.names(dir)
     }
 
-    /// Other files, such as data, may not be on disk either, so they must not be reported as missing.
+    /// Other files, such as data, may not be on disk either, so they must not be reported as
+    /// missing.
     fn is_partial(&self) -> bool {
         true
     }

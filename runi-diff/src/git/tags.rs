@@ -17,7 +17,8 @@ pub struct GitTag {
     pub name: String,
     /// Nested tags are resolved.
     pub commit: Oid,
-    /// The version in the name, such as `1.2.0`, `v1.2.0`, `trades/v1.2.0`, `trades@1.2.0` or `trades-1.2.0`.
+    /// The version in the name, such as `1.2.0`, `v1.2.0`, `trades/v1.2.0`, `trades@1.2.0` or
+    /// `trades-1.2.0`.
     pub version: Option<TagVersion>,
 }
 
@@ -66,8 +67,8 @@ impl TagVersion {
 }
 
 impl Ord for TagVersion {
-    /// By package, then by semantic versioning: a pre-release comes before its release, and its numeric identifiers are compared as
-    /// numbers.
+    /// By package, then by semantic versioning: a pre-release comes before its release, and its
+    /// numeric identifiers are compared as numbers.
     fn cmp(&self, other: &Self) -> Ordering {
         /// A number is `Ok`, so it comes before every word.
         fn identifiers(pre_release: &str) -> impl Iterator<Item = Result<u64, &str>> {
@@ -94,7 +95,8 @@ impl PartialOrd for TagVersion {
 }
 
 impl GitRepository {
-    /// All tags of commits: versions in ascending order, then the others by name. Tags of files and of missing commits are left out.
+    /// All tags of commits: versions in ascending order, then the others by name. Tags of files and
+    /// of missing commits are left out.
     ///
     /// # Errors
     /// If the references cannot be read.

@@ -20,8 +20,8 @@ const LFS_POINTER_PREFIX: &[u8] = b"version https://git-lfs.github.com/spec/";
 
 /// The workspace in a commit or in the index, without a checkout.
 ///
-/// Hidden files and files that the commit's own ignore files cover are left out, as in a working copy. Symbolic links and submodules are
-/// never followed.
+/// Hidden files and files that the commit's own ignore files cover are left out, as in a working
+/// copy. Symbolic links and submodules are never followed.
 #[derive(Debug)]
 pub struct GitTree {
     pub(super) dirs: Arc<DirReader>,
@@ -100,7 +100,8 @@ impl GitTree {
         self.dirs.odb.bytes(id, Kind::Blob).map(Some)
     }
 
-    /// Another workspace in the same commit or index. `directory` is relative to the repository's root.
+    /// Another workspace in the same commit or index. `directory` is relative to the repository's
+    /// root.
     #[must_use]
     pub fn other_workspace(&self, directory: &str) -> Self {
         let snapshot = TreeSnapshot {
@@ -210,7 +211,8 @@ impl FileTree for GitTree {
         read_workspace_file(&self.dirs.odb, id)
     }
 
-    /// The id of a blob is the hash of its content, and reading a blob trusts the same hash. The hash fails for a forged SHA-1 collision.
+    /// The id of a blob is the hash of its content, and reading a blob trusts the same hash. The
+    /// hash fails for a forged SHA-1 collision.
     fn has_content(&self, path: &str, bytes: &[u8]) -> bool {
         let Ok(Some(TreeEntry::File(id))) = self.snapshot.find(&self.dirs, path) else {
             return false;

@@ -1,5 +1,5 @@
-//! Reads and compares tree objects as bytes. Two versions of a large directory share nearly all entries, so common bytes are skipped before
-//! anything is decoded.
+//! Reads and compares tree objects as bytes. Two versions of a large directory share nearly all
+//! entries, so common bytes are skipped before anything is decoded.
 
 use super::dir::{DirRef, DirSummary, InvalidEntryName, TreeEntry, valid_name};
 use super::error::GitError;

@@ -1,4 +1,5 @@
-//! Checks git's own files, because a repository may come from an untrusted author, for example in an archive.
+//! Checks git's own files, because a repository may come from an untrusted author, for example in
+//! an archive.
 
 use super::error::GitError;
 use super::odb::MAX_OBJECT_SIZE;
@@ -9,7 +10,8 @@ use std::path::Path;
 /// The directories in `.git` that are read, beside the objects.
 const DIRECTORIES: [&str; 3] = ["info", "logs", "refs"];
 
-/// Rejects pipes, devices and huge files in all locations where git would look for the repository of `root`. Reading them would never end.
+/// Rejects pipes, devices and huge files in all locations where git would look for the repository
+/// of `root`. Reading them would never end.
 pub(super) fn check_git_files(root: &Path) -> Result<(), GitError> {
     for directory in root.ancestors() {
         // A bare repository has no `.git`.
@@ -94,7 +96,8 @@ fn check_files(directory: &Path, recursive: bool, max_size: Option<u64>) -> Resu
     Ok(())
 }
 
-/// Whether a link leads to a git file, in this or in another repository. Some tools create such links.
+/// Whether a link leads to a git file, in this or in another repository. Some tools create such
+/// links.
 fn is_in_git_directory(link: &Path) -> bool {
     let is_git =
         |directory: &Path| directory.join("HEAD").is_file() && directory.join("objects").is_dir();
@@ -111,7 +114,8 @@ fn is_special(kind: FileType) -> bool {
     !kind.is_file() && !kind.is_dir()
 }
 
-/// Whether git's directory belongs to the working copy at `top`. Otherwise a `.git` file could lead to any repository of the machine.
+/// Whether git's directory belongs to the working copy at `top`. Otherwise a `.git` file could lead
+/// to any repository of the machine.
 pub(super) fn belongs_to(repo: &gix::Repository, top: &Path) -> bool {
     let is_inside = top
         .join(".git")

@@ -1,4 +1,5 @@
-//! Compares two trees down to the workspace files that differ. Subtrees with the same id are never opened.
+//! Compares two trees down to the workspace files that differ. Subtrees with the same id are never
+//! opened.
 
 use super::dir::{DirReader, DirRef, TreeEntry, WalkBudget};
 use super::error::GitError;
@@ -23,7 +24,8 @@ pub struct SkippedEntry {
 /// Why an entry is not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SkipReason {
-    /// The name is `.`, `..` or `.git`, or contains invalid UTF-8, control characters, slashes or backslashes.
+    /// The name is `.`, `..` or `.git`, or contains invalid UTF-8, control characters, slashes or
+    /// backslashes.
     Name,
     Link,
     Submodule,
@@ -135,7 +137,8 @@ struct DirWithRules {
     rules: Arc<IgnoreRules>,
 }
 
-/// Called for each file that differs, with its path and its old and new blob id. The result decides whether to continue.
+/// Called for each file that differs, with its path and its old and new blob id. The result decides
+/// whether to continue.
 pub(super) trait ChangeVisitor:
     FnMut(&str, FileRole, [Option<gix::ObjectId>; 2]) -> ControlFlow<()>
 {
@@ -157,7 +160,8 @@ pub(super) struct TreeDiffWalk<'w, F> {
 }
 
 impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
-    /// Visits every workspace file that differs, except `Runi.toml`. Returns the entries of the new side that are not read.
+    /// Visits every workspace file that differs, except `Runi.toml`. Returns the entries of the new
+    /// side that are not read.
     pub(super) fn run(
         dirs: &'w DirReader,
         sides: [&'w TreeSnapshot; 2],
@@ -277,7 +281,8 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
         let differences = if can_skip_equal {
             self.dirs.diff([old, new])?
         } else {
-            // Equal files may belong to the workspace on one side only, so each side is compared with an empty directory.
+            // Equal files may belong to the workspace on one side only, so each side is compared
+            // with an empty directory.
             let mut differences = self.dirs.diff([old, None])?;
             differences.extend(self.dirs.diff([None, new])?);
             merge_by_name(differences)
@@ -324,7 +329,8 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
                 continue;
             };
             match entry {
-                // Ignore patterns are checked last, because most files of a repository do not belong to the workspace anyway.
+                // Ignore patterns are checked last, because most files of a repository do not
+                // belong to the workspace anyway.
                 TreeEntry::File(id)
                     if FileRole::of(path).is_some()
                         && !parent.rules.is_ignored(&full_path, false) =>

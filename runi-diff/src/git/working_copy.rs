@@ -1,4 +1,5 @@
-//! Computes blob ids for the working copy. Files whose metadata matches their index entry are not read.
+//! Computes blob ids for the working copy. Files whose metadata matches their index entry are not
+//! read.
 
 use super::changed::{BlobIds, snapshot_ids};
 use super::dir::DirReader;
@@ -25,12 +26,14 @@ struct IndexComparison<'i> {
 }
 
 impl GitRepository {
-    /// The blob ids of all workspace files and `Runi.toml`, and diagnostics for files that are not read.
+    /// The blob ids of all workspace files and `Runi.toml`, and diagnostics for files that are not
+    /// read.
     ///
-    /// A file counts as unchanged if its size, times and inode match the index entry, and it was not modified while the index was written.
-    /// All other files are read. Line endings have no meaning in these files, so a file that differs only in carriage returns counts as
-    /// unchanged too, as with `core.autocrlf`. Files outside a sparse checkout are taken from the index. Files of submodules are left
-    /// out.
+    /// A file counts as unchanged if its size, times and inode match the index entry, and it was
+    /// not modified while the index was written. All other files are read. Line endings have no
+    /// meaning in these files, so a file that differs only in carriage returns counts as unchanged
+    /// too, as with `core.autocrlf`. Files outside a sparse checkout are taken from the index.
+    /// Files of submodules are left out.
     pub(super) fn working_copy_ids(
         &self,
         dirs: &DirReader,
@@ -136,7 +139,8 @@ impl IndexComparison<'_> {
         Ok(Some(if has_same_lines { indexed_id } else { id }))
     }
 
-    /// A file that cannot be read counts as changed. The comparison reads it again, and reports the error.
+    /// A file that cannot be read counts as changed. The comparison reads it again, and reports the
+    /// error.
     fn read(&self, path: &str) -> Vec<u8> {
         WorkingCopy::new(self.root)
             .read(path)

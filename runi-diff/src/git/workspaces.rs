@@ -1,7 +1,7 @@
 //! Finds all workspaces of a repository, which are the directories with a `Runi.toml`.
 //!
-//! Only names are read, not contents. As in a workspace, hidden and ignored directories, links, submodules, other repositories and invalid
-//! names are skipped.
+//! Only names are read, not contents. As in a workspace, hidden and ignored directories, links,
+//! submodules, other repositories and invalid names are skipped.
 
 use super::dir::{DirRef, DirSummary, MAX_ENTRIES};
 use super::error::GitError;
@@ -24,7 +24,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub struct DiscoveredWorkspaces {
     /// Relative to the repository's root, with `/`. The root itself is an empty string.
     pub directories: BTreeSet<String>,
-    /// Whether some directories were skipped because they cannot be read, are nested too deeply, or are too many.
+    /// Whether some directories were skipped because they cannot be read, are nested too deeply, or
+    /// are too many.
     pub is_partial: bool,
 }
 
@@ -41,7 +42,8 @@ impl GitTree {
             vec![(top.clone(), String::new(), None)];
         let mut entries = 0_usize;
         while let Some((dir, path, parent_rules)) = open.pop() {
-            // An unreadable directory, for example in a partial clone, hides only its own workspaces.
+            // An unreadable directory, for example in a partial clone, hides only its own
+            // workspaces.
             let Ok((rules, summary)) = self.summarize(&dir, &path, parent_rules.as_ref()) else {
                 found.is_partial = true;
                 continue;

@@ -24,7 +24,8 @@ pub(crate) fn has_impact(change: &ItemChange) -> bool {
 impl ImpactIndex<'_> {
     /// The locations that a change affects. Empty for compatible changes.
     ///
-    /// Use the plans of the old version for changed and removed items, and those of the new version for added ones.
+    /// Use the plans of the old version for changed and removed items, and those of the new version
+    /// for added ones.
     #[must_use]
     pub fn change_hits(&self, change: &ItemChange) -> Vec<ImpactHit> {
         if !has_impact(change) {
@@ -37,7 +38,8 @@ impl ImpactIndex<'_> {
 
         match change.item.kind {
             ItemKind::Workspace => Vec::new(),
-            // The change affects only producers: sinks that write the data, and sources that check it.
+            // The change affects only producers: sinks that write the data, and sources that check
+            // it.
             ItemKind::Contract if change.consumer == CompatibilityVerdict::Compatible => {
                 let sources = self
                     .by_contract
@@ -99,7 +101,8 @@ impl ImpactIndex<'_> {
         })
     }
 
-    /// The sink itself, whose output is another one now. An empty name includes all sinks of the scenario.
+    /// The sink itself, whose output is another one now. An empty name includes all sinks of the
+    /// scenario.
     fn own_sink_hits(&self, scenario: &str, name: &str) -> Vec<ImpactHit> {
         let plans = self
             .own_plans()
@@ -138,7 +141,8 @@ impl ImpactIndex<'_> {
         })
     }
 
-    /// The consumers of the rows that a source, step or sink gives. An empty name includes the whole scenario.
+    /// The consumers of the rows that a source, step or sink gives. An empty name includes the
+    /// whole scenario.
     fn row_hits(&self, scenario: &str, part: &str) -> Vec<ImpactHit> {
         let mut hits: BTreeSet<ImpactHit> = BTreeSet::new();
         for (_, plan) in self
@@ -195,7 +199,8 @@ impl ImpactIndex<'_> {
         self.column_hits(scenario, name, &[])
     }
 
-    /// The locations that use some of the columns which a step computes, or all if `columns` is empty.
+    /// The locations that use some of the columns which a step computes, or all if `columns` is
+    /// empty.
     fn column_hits(&self, scenario: &str, name: &str, columns: &[String]) -> Vec<ImpactHit> {
         let mut nodes = Vec::new();
         for (plan_index, plan) in self

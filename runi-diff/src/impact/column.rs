@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 impl ImpactIndex<'_> {
-    /// The locations that use a column of sources or sinks, also through other scenarios. `of` is the name of a contract, a source or a sink, and
-    /// `None` stands for all. Returns `None` if none of them has the column.
+    /// The locations that use a column of sources or sinks, also through other scenarios. `of` is
+    /// the name of a contract, a source or a sink, and `None` stands for all. Returns `None` if
+    /// none of them has the column.
     #[must_use]
     pub fn uses_of(&self, of: Option<&str>, column: &str) -> Option<Vec<ImpactHit>> {
         let is_named = |name: &str, contract: &Option<Arc<ContractBinding>>| {
@@ -52,7 +53,8 @@ impl ImpactIndex<'_> {
         })
     }
 
-    /// Adds the outputs whose rows may depend on a condition with the column. Their hits have a sink, but no column of it.
+    /// Adds the outputs whose rows may depend on a condition with the column. Their hits have a
+    /// sink, but no column of it.
     fn with_selected_outputs(&self, hits: Vec<ImpactHit>) -> Vec<ImpactHit> {
         let plans: BTreeMap<&String, usize> = self
             .own_plans()

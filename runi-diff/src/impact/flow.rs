@@ -1,4 +1,5 @@
-//! Follows columns through one plan: which stages read them, and which sink columns are computed from them.
+//! Follows columns through one plan: which stages read them, and which sink columns are computed
+//! from them.
 //!
 //! As in the lineage of sinks, a guard selects rows and does not influence values.
 
@@ -17,7 +18,8 @@ pub(super) type UpstreamColumns = BTreeMap<String, Influence>;
 /// The sources of each column.
 pub(super) type ViewLineage = BTreeMap<String, UpstreamColumns>;
 
-/// A stage that computes something from a followed column or selects rows by it. Passing it on does not count.
+/// A stage that computes something from a followed column or selects rows by it. Passing it on does
+/// not count.
 #[derive(Debug, Clone)]
 pub(super) struct ColumnRead {
     pub(super) stage: String,
@@ -33,7 +35,8 @@ pub(super) struct ColumnRead {
 pub(super) struct ImpactFlow {
     /// One entry for each stage and followed column.
     pub(super) reads: Vec<ColumnRead>,
-    /// The lineage of sink columns, by the index of the sink. Sinks and columns without followed columns are left out.
+    /// The lineage of sink columns, by the index of the sink. Sinks and columns without followed
+    /// columns are left out.
     pub(super) sinks: BTreeMap<usize, ViewLineage>,
 }
 
@@ -165,7 +168,8 @@ struct StageReads<'a> {
 }
 
 impl StageReads<'_> {
-    /// Records that the stage reads a column. An influence on values takes precedence over row selection.
+    /// Records that the stage reads a column. An influence on values takes precedence over row
+    /// selection.
     fn read(&mut self, lineage: &ViewLineage, column: &str, influence: Option<Influence>) {
         for (source, before) in lineage.get(column).into_iter().flatten() {
             let influence = influence.map(|influence| before.then(influence));

@@ -1,15 +1,17 @@
 //! Finds what a change affects: scenarios, steps, sinks, contracts and columns, with file and line.
 //!
-//! Searching for the contract's name would find too much, because few of its consumers read the changed column. It would also find too
-//! little, because columns are renamed. So changed columns are followed through each plan (`flow`): into computed columns, conditions and
-//! sinks, and from there into all scenarios that read the output of those sinks.
+//! Searching for the contract's name would find too much, because few of its consumers read the
+//! changed column. It would also find too little, because columns are renamed. So changed columns
+//! are followed through each plan (`flow`): into computed columns, conditions and sinks, and from
+//! there into all scenarios that read the output of those sinks.
 //!
-//! Use the plans of the *old* version for changed and removed items, because they contain the existing consumers. Use the plans of the new
-//! version for added items.
+//! Use the plans of the *old* version for changed and removed items, because they contain the
+//! existing consumers. Use the plans of the new version for added items.
 //!
-//! Contracts and reusable steps are visible only in their own workspace. Workspaces of a repository are connected by data that one writes
-//! and another reads (`data_path`, `shared_data`). The caller adds the plans of other workspaces with [`ImpactIndex::add_package`]. Their
-//! hits contain the package's name.
+//! Contracts and reusable steps are visible only in their own workspace. Workspaces of a repository
+//! are connected by data that one writes and another reads (`data_path`, `shared_data`). The caller
+//! adds the plans of other workspaces with [`ImpactIndex::add_package`]. Their hits contain the
+//! package's name.
 
 mod change;
 mod column;
@@ -78,8 +80,8 @@ pub struct ImpactIndex<'a> {
 type ColumnsToFollow = BTreeMap<usize, BTreeMap<usize, ViewLineage>>;
 
 impl<'a> ImpactIndex<'a> {
-    /// Indexes the plans of one workspace, all for the same environment. `directory` is the workspace's directory in the repository. Empty
-    /// for the root.
+    /// Indexes the plans of one workspace, all for the same environment. `directory` is the
+    /// workspace's directory in the repository. Empty for the root.
     #[must_use]
     pub fn new(directory: &'a str, pipelines: &'a [Pipeline], engine: &'a dyn SqlEngine) -> Self {
         let mut index = Self {
@@ -165,11 +167,11 @@ impl<'a> ImpactIndex<'a> {
         }
     }
 
-    /// The locations that read these columns of a contract, or the contract at all if `columns` is empty. Includes other workspaces that read
-    /// the contract's data.
+    /// The locations that read these columns of a contract, or the contract at all if `columns` is
+    /// empty. Includes other workspaces that read the contract's data.
     ///
-    /// If a column only selects rows (in a guard, a filter, a join key or a promise), the hit has no influence, and the column is not
-    /// followed further.
+    /// If a column only selects rows (in a guard, a filter, a join key or a promise), the hit has
+    /// no influence, and the column is not followed further.
     #[must_use]
     pub fn contract_hits(&self, contract: &str, columns: &[String]) -> Vec<ImpactHit> {
         let own = self
@@ -235,7 +237,8 @@ impl<'a> ImpactIndex<'a> {
         sorted(hits)
     }
 
-    /// The locations that use a reusable step (`Name`, `Name@2`) or the columns that it computes. `columns` limits the latter, if not empty.
+    /// The locations that use a reusable step (`Name`, `Name@2`) or the columns that it computes.
+    /// `columns` limits the latter, if not empty.
     #[must_use]
     pub fn step_hits(&self, step: &str, columns: &[String]) -> Vec<ImpactHit> {
         self.node_hits(
@@ -244,7 +247,8 @@ impl<'a> ImpactIndex<'a> {
         )
     }
 
-    /// These nodes, and the locations that use the columns which they compute. `columns` limits the latter, if not empty.
+    /// These nodes, and the locations that use the columns which they compute. `columns` limits the
+    /// latter, if not empty.
     fn node_hits(
         &self,
         nodes: impl Iterator<Item = PlanPosition>,
@@ -269,8 +273,9 @@ impl<'a> ImpactIndex<'a> {
         sorted(hits)
     }
 
-    /// The sinks that write these columns of a contract, or the contract at all if `columns` is empty. New requirements of a contract
-    /// affect them. Includes sinks of other workspaces that write data which this workspace reads under the contract.
+    /// The sinks that write these columns of a contract, or the contract at all if `columns` is
+    /// empty. New requirements of a contract affect them. Includes sinks of other workspaces that
+    /// write data which this workspace reads under the contract.
     #[must_use]
     pub fn writer_hits(&self, contract: &str, columns: &[String]) -> Vec<ImpactHit> {
         let own_sinks = self
@@ -332,8 +337,9 @@ impl<'a> ImpactIndex<'a> {
             .filter(|(_, plan)| plan.package.is_none())
     }
 
-    /// Follows columns through the given plans, and through all scenarios that read their outputs. With `whole_rows`, the columns are
-    /// followed only from scenario to scenario. `distance` is that of the first scenarios.
+    /// Follows columns through the given plans, and through all scenarios that read their outputs.
+    /// With `whole_rows`, the columns are followed only from scenario to scenario. `distance` is
+    /// that of the first scenarios.
     fn follow(
         &self,
         start: ColumnsToFollow,
@@ -405,7 +411,8 @@ impl<'a> ImpactIndex<'a> {
         };
 
         let exact = self.by_path.get(path.as_str()).into_iter().flatten();
-        // A source can read the directory in which the file is, or some of the partitions of the output.
+        // A source can read the directory in which the file is, or some of the partitions of the
+        // output.
         let has_file = |reader: &&PlanPosition| {
             matches!(self.node(**reader), Some((_, PipelineNode { kind: NodeKind::Source(source), .. }))
                 if source.location.format.record_format().has_file(path.as_str()))
@@ -539,7 +546,8 @@ fn whole_columns<'n>(columns: impl Iterator<Item = &'n str>) -> ViewLineage {
         .collect()
 }
 
-/// The flow for a change of a whole contract. It affects every sink, even one that only counts rows.
+/// The flow for a change of a whole contract. It affects every sink, even one that only counts
+/// rows.
 fn whole_flow(pipeline: &Pipeline) -> ImpactFlow {
     let sinks = pipeline.sinks.iter().enumerate();
     let sinks = sinks.map(|(index, sink)| {

@@ -1,11 +1,12 @@
-//! Finds sources and sinks of other workspaces that share data with a contract of this one. The other workspaces may use another contract
-//! for it, or none.
+//! Finds sources and sinks of other workspaces that share data with a contract of this one. The
+//! other workspaces may use another contract for it, or none.
 
 use super::{DataPath, ImpactIndex, IndexedPlan, PlanPosition};
 use runi_model::ir::{NodeKind, RowRoute, SinkNode};
 
 impl<'a> ImpactIndex<'a> {
-    /// Sources of other workspaces that read data of this contract: the files of its sources, and the outputs of its sinks.
+    /// Sources of other workspaces that read data of this contract: the files of its sources, and
+    /// the outputs of its sinks.
     pub(super) fn external_readers(&self, contract: &str) -> Vec<PlanPosition> {
         if self.external_sources.is_empty() {
             return Vec::new();

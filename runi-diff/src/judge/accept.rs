@@ -92,7 +92,8 @@ pub(super) fn accepted(
     })
 }
 
-/// Whether an `@accept` covers a change: the rule must match, and `on=` must be absent, the changed part, or its parent.
+/// Whether an `@accept` covers a change: the rule must match, and `on=` must be absent, the changed
+/// part, or its parent.
 ///
 /// The parent is the column that contains a nested field, or the sink that contains a column.
 fn covers(accept: &AcceptedChange, change: &ItemChange) -> bool {

@@ -10,16 +10,19 @@ pub(super) fn new_field(change: &ItemChange, after: Option<&Contract>) -> String
     match after {
         Some(contract) if !is_nested && contract.field(field).is_some_and(Field::is_required) => {
             format!(
-                "add `{field}` to every source: `@default` does not replace a required field that a source lacks"
+                "add `{field}` to every source: `@default` does not replace a required field \
+                 that a source lacks"
             )
         }
         Some(contract) if !is_nested && contract.drift.missing == OnFail::Fail => {
             format!(
-                "sources without `{field}` stop the run; add `@drift(missing=warn)` to the contract to allow them"
+                "sources without `{field}` stop the run; add `@drift(missing=warn)` to the \
+                 contract to allow them"
             )
         }
         _ => format!(
-            "check the sources that already send `{field}`: its values are now read, and those that do not fit break their rows"
+            "check the sources that already send `{field}`: its values are now read, and those \
+             that do not fit break their rows"
         ),
     }
 }
@@ -29,38 +32,84 @@ pub(super) fn help(change: &ItemChange) -> String {
     let part = &change.part;
     let column = change.columns.first().map_or("the column", String::as_str);
     let specific = match change.rule.id {
-        "F002" => format!("make `{part}` optional until all producers send it, and add `@drift(missing=warn)`"),
+        "F002" => format!(
+            "make `{part}` optional until all producers send it, and add \
+             `@drift(missing=warn)`"
+        ),
         "F003" | "F004" => {
-            format!("keep `{part}` and mark it `@deprecated(until=…)`; if it was renamed, add `@renamed_from({part}, to=…)`")
+            format!(
+                "keep `{part}` and mark it `@deprecated(until=…)`; if it was renamed, add \
+                 `@renamed_from({part}, to=…)`"
+            )
         }
-        "F005" => format!("choose another name: `{part}` is reserved, or was the name of another field"),
-        "F006" => format!("if the field was renamed, add `@renamed_from({part}, to=…, until=…)`; otherwise keep `{part}`"),
-        "F007" | "F009" => "keep the old name until consumers and producers have switched to the new one".to_owned(),
-        "F014" => format!("check that the values of `{part}` in existing sources have the meaning and the type of `{column}`"),
-        "F008" => "keep the order of the existing fields, or make sure that consumers read fields by name".to_owned(),
-        "T004" => format!("keep the wider type of `{part}`, or run `runi diff --with-data` to check that all values fit"),
+        "F005" => format!(
+            "choose another name: `{part}` is reserved, or was the name of another \
+             field"
+        ),
+        "F006" => format!(
+            "if the field was renamed, add `@renamed_from({part}, to=…, until=…)`; \
+             otherwise keep `{part}`"
+        ),
+        "F007" | "F009" => "keep the old name until consumers and producers have switched to the \
+             new one"
+            .to_owned(),
+        "F014" => format!(
+            "check that the values of `{part}` in existing sources have the \
+             meaning and the type of `{column}`"
+        ),
+        "F008" => "keep the order of the existing fields, or make sure that consumers read \
+             fields by name"
+            .to_owned(),
+        "T004" => format!(
+            "keep the wider type of `{part}`, or run `runi diff --with-data` to \
+             check that all values fit"
+        ),
         "T001" | "T002" | "T003" | "T005" | "T006" | "T007" | "T008" | "T009" => {
             format!("add a field with the new type, and deprecate `{part}`")
         }
-        "N001" => format!("fill `{part}` in all rows first; `runi diff --with-data` counts the rows without it"),
+        "N001" => format!(
+            "fill `{part}` in all rows first; `runi diff --with-data` counts the \
+             rows without it"
+        ),
         "N002" => format!("keep `{part}` required, or add an optional field beside it"),
-        "E001" => "tell consumers about the new value first; only enums with `@enum_policy(on_fail=warn)` may gain values".to_owned(),
+        "E001" => "tell consumers about the new value first; only enums with \
+             `@enum_policy(on_fail=warn)` may gain values"
+            .to_owned(),
         "E003" | "E004" => "keep the old value until no row contains it".to_owned(),
         "C001" | "Q001" | "Q003" => {
-            "start with `on_fail=warn` and watch the counts, or run `runi diff --with-data` to count violating rows".to_owned()
+            "start with `on_fail=warn` and watch the counts, or run `runi diff --with-data` to \
+             count violating rows"
+                .to_owned()
         }
         "C002" | "Q002" | "Q004" => "ask the affected consumers whether they rely on it".to_owned(),
         "K001" => "publish rows with a different key under a new contract".to_owned(),
         "G001" => format!("protect `{part}` with `@mask(…)` or `@access(…)`"),
-        "G002" | "G004" | "G005" | "G007" => format!("ask an owner to approve it with {}", accept_tag(change)),
-        "S001" | "S002" => format!("add a field with the new meaning: consumers cannot notice that the meaning of `{part}` changed"),
+        "G002" | "G004" | "G005" | "G007" => {
+            format!("ask an owner to approve it with {}", accept_tag(change))
+        }
+        "S001" | "S002" => format!(
+            "add a field with the new meaning: consumers cannot notice \
+             that the meaning of `{part}` changed"
+        ),
         "L001" | "L002" => "agree on it with the affected consumers".to_owned(),
-        "P001" => format!("fix `{column}` in an earlier step, or change the contract so that consumers learn about it"),
-        "P002" | "P003" => format!("write `{column}` as before, or change the contract of the consumer"),
+        "P001" => format!(
+            "fix `{column}` in an earlier step, or change the contract so that \
+             consumers learn about it"
+        ),
+        "P002" | "P003" => {
+            format!("write `{column}` as before, or change the contract of the consumer")
+        }
         "P005" => "undo it, or make sure that the next run reads only new data".to_owned(),
-        "P006" => format!("give the sink `{part}` a contract, which sets the order of its columns, or write a header"),
-        "P007" => "change the contract of the reader in the same pull request, or write its columns as before".to_owned(),
-        "X001" => "mark the contract `@deprecated(until=…)` and remove it after that date".to_owned(),
+        "P006" => format!(
+            "give the sink `{part}` a contract, which sets the order of its \
+             columns, or write a header"
+        ),
+        "P007" => "change the contract of the reader in the same pull request, or write its \
+             columns as before"
+            .to_owned(),
+        "X001" => {
+            "mark the contract `@deprecated(until=…)` and remove it after that date".to_owned()
+        }
         "X005" | "X006" => "run `runi contract bump`".to_owned(),
         _ => String::new(),
     };
@@ -70,7 +119,8 @@ pub(super) fn help(change: &ItemChange) -> String {
     }
     match change.item.kind {
         ItemKind::Workspace => format!(
-            "undo it, or ask an owner to approve it in `Runi.toml`: `[[compatibility.accept]]` with `rule = \"{}\"`, `on = \"{part}\"`, `until`, `because` and `by`",
+            "undo it, or ask an owner to approve it in `Runi.toml`: `[[compatibility.accept]]` \
+             with `rule = \"{}\"`, `on = \"{part}\"`, `until`, `because` and `by`",
             change.rule.id
         ),
         ItemKind::Contract => format!(

@@ -1,9 +1,10 @@
 //! Finds other workspaces of the repository that a change can affect.
 //!
-//! Workspaces are connected by data that one writes and another reads. So the data paths of this workspace's plans are searched for in the
-//! other workspaces. Only features that use one of them are compiled. Their outputs are then searched for in all workspaces, including this
-//! one, until nothing new is found. The result may contain too many features, but never too few. [`super::impact`] decides which ones are
-//! really affected.
+//! Workspaces are connected by data that one writes and another reads. So the data paths of this
+//! workspace's plans are searched for in the other workspaces. Only features that use one of them
+//! are compiled. Their outputs are then searched for in all workspaces, including this one, until
+//! nothing new is found. The result may contain too many features, but never too few.
+//! [`super::impact`] decides which ones are really affected.
 
 mod packages;
 mod workspace;
@@ -148,8 +149,8 @@ impl WorkspaceSearch<'_> {
         result
     }
 
-    /// Searches for paths, then for the outputs of the features that were found, and so on. Returns the workspaces that were opened, sorted
-    /// by directory.
+    /// Searches for paths, then for the outputs of the features that were found, and so on. Returns
+    /// the workspaces that were opened, sorted by directory.
     fn follow(
         &self,
         own: &mut SearchedWorkspace,

@@ -1,4 +1,5 @@
-//! Finds the packages of `Runi.toml` among the workspaces of the repository, and names the workspaces.
+//! Finds the packages of `Runi.toml` among the workspaces of the repository, and names the
+//! workspaces.
 
 use super::workspace::SearchedWorkspace;
 use crate::git::GitRepository;
@@ -50,7 +51,8 @@ fn local_path(address: &str) -> Option<PathBuf> {
     (!is_remote && !address.is_empty()).then(|| PathBuf::from(address))
 }
 
-/// Converts a path relative to the workspace to a directory of the repository. `None` if it is outside the repository.
+/// Converts a path relative to the workspace to a directory of the repository. `None` if it is
+/// outside the repository.
 fn repository_directory(path: &Path, repository: &GitRepository) -> Option<String> {
     let top = repository.top()?;
     let absolute = normalized(&top.join(repository.prefix()).join(path));

@@ -1,4 +1,5 @@
-//! A workspace of the repository during the search: its features, the selected ones, and their plans.
+//! A workspace of the repository during the search: its features, the selected ones, and their
+//! plans.
 
 use super::WantedPaths;
 use crate::impact::data_path::{DataPath, join, relative};
@@ -282,7 +283,8 @@ impl SearchedWorkspace {
 
 /// A fast check whether the text of a feature may use one of the paths.
 struct TextFilter<'w> {
-    /// The last segments of the paths. `None` if a feature may use a path without containing any of them.
+    /// The last segments of the paths. `None` if a feature may use a path without containing any of
+    /// them.
     names: Option<BTreeSet<&'w str>>,
 }
 

@@ -1,4 +1,5 @@
-//! Renders a changelog section for consumers of the data, in the format of <https://keepachangelog.com/en/1.1.0/>.
+//! Renders a changelog section for consumers of the data, in the format of
+//! <https://keepachangelog.com/en/1.1.0/>.
 
 use super::subject;
 use crate::finding::DiffFinding;
@@ -24,7 +25,8 @@ pub fn changelog(diff: &WorkspaceDiff, version: &str, day: Option<&str>) -> Stri
             ItemStatus::Changed | ItemStatus::Moved => None,
         };
 
-        // Consumers need not know that a version bump is missing. Findings against earlier versions are in the sections of those versions.
+        // Consumers need not know that a version bump is missing. Findings against earlier versions
+        // are in the sections of those versions.
         let is_listed =
             |finding: &&DiffFinding| finding.change.rule.id != X006.id && finding.against.is_none();
         for finding in item.findings.iter().filter(is_listed) {
@@ -52,7 +54,8 @@ pub fn changelog(diff: &WorkspaceDiff, version: &str, day: Option<&str>) -> Stri
     out
 }
 
-/// Inserts a section into a changelog. Replaces the section of the same version, or else goes before the newest release.
+/// Inserts a section into a changelog. Replaces the section of the same version, or else goes
+/// before the newest release.
 #[must_use]
 pub fn insert_section(changelog: &str, section: &str) -> String {
     let heading = |line: &str| {

@@ -1,6 +1,7 @@
 //! Renders findings as GitHub Actions annotations. Allowed changes are left out.
 //!
-//! See the [workflow command reference](https://docs.github.com/en/actions/reference/workflow-commands-for-github-actions).
+//! See the [workflow command
+//! reference](https://docs.github.com/en/actions/reference/workflow-commands-for-github-actions).
 
 use super::{FindingLocation, SpanLocator, affected_workspaces, describe_evidence};
 use crate::finding::{DiffFinding, FindingDecision};
@@ -11,8 +12,9 @@ use runi_model::diagnostic::render::{
 };
 use std::fmt::Write as _;
 
-/// Renders one annotation for each finding, each source with drift, and each problem. `prefix` is added to every path: the workspace's
-/// directory in its repository with a trailing `/`, or nothing.
+/// Renders one annotation for each finding, each source with drift, and each problem. `prefix` is
+/// added to every path: the workspace's directory in its repository with a trailing `/`, or
+/// nothing.
 #[must_use]
 pub fn github(diff: &WorkspaceDiff, prefix: &str) -> String {
     let file = |path: &str| {

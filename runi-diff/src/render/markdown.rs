@@ -1,7 +1,8 @@
 //! Renders the comment for a pull request: the verdict, what to do, and collapsed details.
 //!
-//! The first line is an HTML comment that identifies the workspace, so that a bot can find and update its own comment. Names and messages
-//! come from untrusted files. So everything is escaped, and nobody is mentioned by accident.
+//! The first line is an HTML comment that identifies the workspace, so that a bot can find and
+//! update its own comment. Names and messages come from untrusted files. So everything is escaped,
+//! and nobody is mentioned by accident.
 
 use super::{
     DecisionCounts, DiffHeadline, FindingLocation, SpanLocator, by_severity, describe_evidence,
@@ -16,7 +17,8 @@ use runi_model::markdown::{code, text};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-/// GitHub rejects comments of more than 65,536 characters. The rest is reserved for text that the caller adds.
+/// GitHub rejects comments of more than 65,536 characters. The rest is reserved for text that the
+/// caller adds.
 const MAX_LENGTH: usize = 60_000;
 /// The maximum number of rows in a table or list.
 const MAX_ROWS: usize = 50;
@@ -30,10 +32,11 @@ const MAX_MORE_VERSIONS: usize = 200;
 pub struct MarkdownOptions {
     /// The workspace's name, part of the anchor.
     pub workspace: String,
-    /// The workspace's directory in the repository with a trailing `/`, for links. Empty at the root.
+    /// The workspace's directory in the repository with a trailing `/`, for links. Empty at the
+    /// root.
     pub prefix: String,
-    /// The base address for links to files of the new version, such as `https://github.com/o/r/blob/<commit>/`. Without it there are no
-    /// links.
+    /// The base address for links to files of the new version, such as
+    /// `https://github.com/o/r/blob/<commit>/`. Without it there are no links.
     pub blob_url: Option<String>,
     /// Other failures of the new version, such as failed tests. They come before the verdict.
     pub failures: Vec<FailedCheck>,
@@ -51,7 +54,8 @@ pub struct FailedCheck {
 }
 
 impl MarkdownOptions {
-    /// The first line of the comment. It identifies the workspace within its repository and never changes.
+    /// The first line of the comment. It identifies the workspace within its repository and never
+    /// changes.
     #[must_use]
     pub fn anchor(&self) -> String {
         let name = match self.prefix.trim_end_matches('/') {

@@ -1,4 +1,5 @@
-//! Renders a [`WorkspaceDiff`] as text, with one module per format. The terminal view is in the command-line crate.
+//! Renders a [`WorkspaceDiff`] as text, with one module per format. The terminal view is in the
+//! command-line crate.
 
 mod changelog;
 mod github;
@@ -208,8 +209,8 @@ pub fn subject(finding: &DiffFinding) -> String {
     }
 }
 
-/// The version of a contract and the one that its changes require: `stays 1.0.0 but needs 2.0.0`, `1.0.0 → 2.0.0`. `None` if the version
-/// is unchanged and sufficient.
+/// The version of a contract and the one that its changes require: `stays 1.0.0 but needs 2.0.0`,
+/// `1.0.0 → 2.0.0`. `None` if the version is unchanged and sufficient.
 #[must_use]
 pub fn version_change(item: &ItemDiff) -> Option<String> {
     let (before, after) = (item.version_before?, item.version_after?);
@@ -253,7 +254,8 @@ pub fn describe_evidence(finding: &DiffFinding) -> Vec<String> {
             .as_ref()
             .map_or_else(String::new, |reason| format!("; {reason}"));
         format!(
-            "{violating} of {rows} current rows newly violate this rule{already} ({}, {method}){stops}",
+            "{violating} of {rows} current rows newly violate this rule{already} ({}, \
+             {method}){stops}",
             evidence.location
         )
     };
@@ -272,7 +274,8 @@ pub fn sample_position(sample: &ViolationSample) -> String {
     }
 }
 
-/// The affected scenarios of other workspaces as one phrase: ``affects other workspaces: `Enrich trades` in `markets` ``.
+/// The affected scenarios of other workspaces as one phrase: ``affects other workspaces:
+/// `Enrich trades` in `markets` ``.
 fn affected_workspaces(finding: &DiffFinding) -> Option<String> {
     const MAX_SCENARIOS: usize = 5;
     let scenarios: BTreeSet<(&str, &str)> = finding

@@ -1,6 +1,7 @@
 //! Renders findings as SARIF 2.1.0 for code scanning. Allowed changes are left out.
 //!
-//! See the [SARIF 2.1.0 specification](https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html).
+//! See the [SARIF 2.1.0
+//! specification](https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html).
 
 use super::{
     FindingLocation, LineSpan, SpanLocator, affected_workspaces, describe_evidence, subject,
@@ -16,8 +17,9 @@ use std::collections::BTreeMap;
 /// The index of each rule in the log, by id.
 type RuleIndexes<'r> = BTreeMap<&'r str, usize>;
 
-/// Renders one run with its rules and a result for each finding. Accepted changes are suppressed results. `prefix` is added to every path,
-/// because code scanning expects paths relative to the repository: the workspace's directory with a trailing `/`, or nothing.
+/// Renders one run with its rules and a result for each finding. Accepted changes are suppressed
+/// results. `prefix` is added to every path, because code scanning expects paths relative to the
+/// repository: the workspace's directory with a trailing `/`, or nothing.
 #[must_use]
 pub fn sarif(diff: &WorkspaceDiff, prefix: &str) -> String {
     let locator = SpanLocator::new(diff);
@@ -99,7 +101,8 @@ fn finding_result(
         Some(FindingLocation::After(span)) => {
             json!({ "artifactLocation": artifact_location(&span.path), "region": region(&span) })
         }
-        // Code scanning sees only the new version of the file, so a location in the old version has no region.
+        // Code scanning sees only the new version of the file, so a location in the old version has
+        // no region.
         Some(FindingLocation::Before(span)) => {
             json!({ "artifactLocation": artifact_location(&span.path) })
         }

@@ -1,5 +1,5 @@
-//! Generates `docs/compatibility.md` from the rules, their example files and the results of other tools, and verifies that it is up to date.
-//! With `UPDATE=1`, the test writes the file.
+//! Generates `docs/compatibility.md` from the rules, their example files and the results of other
+//! tools, and verifies that it is up to date. With `UPDATE=1`, the test writes the file.
 
 use crate::support::{engine, repository_path};
 use runi_diff::contract::{LocatedContract, added, compare_located, removed};
@@ -170,7 +170,8 @@ fn line_diff(before: &str, after: &str) -> String {
         .join(" …\n")
 }
 
-/// Changes in `peers.tsv` that differ from the rule's example files: rule, change, and the contract before and after.
+/// Changes in `peers.tsv` that differ from the rule's example files: rule, change, and the contract
+/// before and after.
 const OTHER_EXAMPLES: &[(&str, &str, &str, &str)] = &[
     (
         "Q001",

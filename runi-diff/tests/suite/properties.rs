@@ -45,7 +45,8 @@ const OPPOSITES: &[(&str, &str)] = &[
     ("G009", "G010"),
 ];
 
-/// The number of changes by rule, for rules in `OPPOSITES`. For a reversed comparison, each rule is replaced by its opposite.
+/// The number of changes by rule, for rules in `OPPOSITES`. For a reversed comparison, each rule is
+/// replaced by its opposite.
 fn count_by_rule(changes: &[ItemChange], is_reversed: bool) -> BTreeMap<&'static str, usize> {
     let mut counts = BTreeMap::new();
     for change in changes {
@@ -60,7 +61,8 @@ fn count_by_rule(changes: &[ItemChange], is_reversed: bool) -> BTreeMap<&'static
     counts
 }
 
-/// The other contract with the names and types of the fields in `base`, so that the two have common fields.
+/// The other contract with the names and types of the fields in `base`, so that the two have common
+/// fields.
 fn with_fields_of(base: &Contract, other: &Contract) -> Contract {
     let mut mixed = Contract {
         fields: base.fields.clone(),

@@ -86,7 +86,8 @@ impl ScriptDialect for DuckDbDialect {
 
     fn load(&self, location: &DataLocation, columns: &[&str]) -> Option<(Option<String>, String)> {
         let (listing, path) = files(&local_files(location)?, columns);
-        // DuckDB would take columns from the names of directories, and expect the columns of the first file in all.
+        // DuckDB would take columns from the names of directories, and expect the columns of the
+        // first file in all.
         let path = format!("{path}, hive_partitioning = false");
         let by_name = if listing.is_some() {
             ", union_by_name = true"
@@ -201,7 +202,8 @@ impl ScriptDialect for DuckDbDialect {
         };
         let (up, down) = (zeros(shift), zeros(-shift));
         format!(
-            "(cast(runi_sql.unscaled({left}) * 1{up} // (runi_sql.unscaled({right}) * 1{down}) as decimal(38, 0)) * {unit})"
+            "(cast(runi_sql.unscaled({left}) * 1{up} // (runi_sql.unscaled({right}) * 1{down}) \
+             as decimal(38, 0)) * {unit})"
         )
     }
 

@@ -1,6 +1,7 @@
 //! What differs between databases. Arguments and results are SQL, unless a method says otherwise.
 //!
-//! Most differences are in helpers: functions with the same name and meaning in each dialect, such as `runi_sql.round`.
+//! Most differences are in helpers: functions with the same name and meaning in each dialect, such
+//! as `runi_sql.round`.
 
 mod duckdb;
 mod postgres;
@@ -30,10 +31,12 @@ pub trait ScriptDialect {
     fn analyze(&self, table: &str) -> Option<String>;
     /// A statement that fails unless the condition is true.
     fn require(&self, condition: &str, message: &str) -> String;
-    /// A statement that must run before the value of an environment variable is used, and this value as bytes.
+    /// A statement that must run before the value of an environment variable is used, and this
+    /// value as bytes.
     fn variable(&self, name: &str) -> (Option<String>, String);
-    /// A query for the records of files with their numbers, after the statements that it needs; `None` if the database cannot read them.
-    /// It has text cells for CSV, and the column `line` for JSON lines. `columns` are the plain names of the source.
+    /// A query for the records of files with their numbers, after the statements that it needs;
+    /// `None` if the database cannot read them. It has text cells for CSV, and the column `line`
+    /// for JSON lines. `columns` are the plain names of the source.
     fn load(&self, location: &DataLocation, columns: &[&str]) -> Option<(Option<String>, String)>;
 
     /// # Errors
@@ -42,7 +45,8 @@ pub trait ScriptDialect {
     fn tells_case_apart(&self) -> bool;
     /// Whether a `full join` works without an equality between its sides.
     fn joins_on_anything(&self) -> bool;
-    /// Makes a whole number fail if it is outside `ty`, in a database that stores it in a larger type.
+    /// Makes a whole number fail if it is outside `ty`, in a database that stores it in a larger
+    /// type.
     fn fit(&self, value: String, ty: &DataType) -> String;
     /// Makes a text sort by its code points.
     fn by_code_points(&self, text: String) -> String;
@@ -56,8 +60,8 @@ pub trait ScriptDialect {
     fn matches(&self, text: &str, pattern: &str) -> String;
     /// A character in a pattern.
     fn code_point(&self, character: char) -> String;
-    /// A condition that is true if `value` cannot be evaluated, and the statement that defines `function` if the condition needs it.
-    /// `columns` are the names and types that `value` reads.
+    /// A condition that is true if `value` cannot be evaluated, and the statement that defines
+    /// `function` if the condition needs it. `columns` are the names and types that `value` reads.
     fn fails(
         &self,
         value: &str,
@@ -77,7 +81,8 @@ pub trait ScriptDialect {
     fn list_item(&self, list: &str, index: i32, type_name: &str, nested: bool) -> String;
 }
 
-/// The types that all dialects call the same. The session is in UTC, and no database has nanoseconds.
+/// The types that all dialects call the same. The session is in UTC, and no database has
+/// nanoseconds.
 fn standard_type(ty: &DataType) -> EmitResult<String> {
     Ok(match ty {
         DataType::Boolean => "boolean",
@@ -112,11 +117,12 @@ pub(crate) fn second_digits(unit: TimeUnit) -> u8 {
     }
 }
 
-/// The path of a local file or a glob, in a form that no client reads as an address, a pipe or a home directory. `None` for directories,
-/// whose files may have columns in their paths.
+/// The path of a local file or a glob, in a form that no client reads as an address, a pipe or a
+/// home directory. `None` for directories, whose files may have columns in their paths.
 fn local_files(location: &DataLocation) -> Option<String> {
     let path = &location.path;
-    // `\copy` does not take an expression as a path, and would send a part of it to the server as SQL.
+    // `\copy` does not take an expression as a path, and would send a part of it to the server as
+    // SQL.
     let is_plain = location.scheme().is_none()
         && !path.contains(|c: char| crate::quote::is_unprintable(c) || "\\={".contains(c));
     let is_readable = is_plain

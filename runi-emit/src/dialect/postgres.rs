@@ -202,7 +202,8 @@ impl ScriptDialect for PostgresDialect {
 
     fn map_json(&self, array: &str, item: &str, value: &str) -> String {
         format!(
-            "(select coalesce(jsonb_agg({value} order by n), '[]') from json_array_elements({array}) with ordinality as items({item}, n))"
+            "(select coalesce(jsonb_agg({value} order by n), '[]') from \
+             json_array_elements({array}) with ordinality as items({item}, n))"
         )
     }
 

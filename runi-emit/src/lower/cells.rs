@@ -1,4 +1,5 @@
-//! Converts cells of text and JSON to values. The databases would round and guess, so a pattern decides first what is a value.
+//! Converts cells of text and JSON to values. The databases would round and guess, so a pattern
+//! decides first what is a value.
 
 use crate::EmitResult;
 use crate::dialect::{ScriptDialect, second_digits};
@@ -65,7 +66,8 @@ pub(super) fn from_text(
 
     match ty {
         DataType::Boolean => Ok(format!(
-            "case when lower({text}) in ('true', 't', '1', 'yes', 'y') then true when lower({text}) in ('false', 'f', '0', 'no', 'n') then false end"
+            "case when lower({text}) in ('true', 't', '1', 'yes', 'y') then true when \
+             lower({text}) in ('false', 'f', '0', 'no', 'n') then false end"
         )),
         DataType::Float32 | DataType::Float64 => Ok(format!(
             "case when {} then nullif(nullif({value}, 'inf'), '-inf') when {} then {value} end",
@@ -109,7 +111,8 @@ pub(super) fn from_text(
                 when(
                     "[+-]?[0-9]{1,20}",
                     &format!(
-                        "case when {number} between {min} and {max} then cast({number} as {name}) end"
+                        "case when {number} between {min} and {max} then cast({number} as \
+                         {name}) end"
                     ),
                 )
             }

@@ -66,7 +66,8 @@ pub(super) fn has_format(
         "iban" => both(
             "[A-Z]{2}[0-9]{2}[0-9A-Z]{11,30}",
             format!(
-                "left({text}, 2) in ({countries}, 'XK') and runi_sql.mod97(runi_sql.digits(substr({text}, 5) || left({text}, 4))) = 1"
+                "left({text}, 2) in ({countries}, 'XK') and \
+                 runi_sql.mod97(runi_sql.digits(substr({text}, 5) || left({text}, 4))) = 1"
             ),
         ),
         "luhn" => both("[0-9]{2,}", format!("runi_sql.luhn({text})")),

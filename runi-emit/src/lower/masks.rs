@@ -1,4 +1,5 @@
-//! Masks, as in `runi-engine/src/mask`. The key comes from the environment of the client, and is never part of the script.
+//! Masks, as in `runi-engine/src/mask`. The key comes from the environment of the client, and is
+//! never part of the script.
 
 use super::cells::largest_decimal;
 use super::{DELETED, PipelineLowering, ScriptStatement};
@@ -63,7 +64,8 @@ impl PipelineLowering<'_> {
                 .extend(statement.map(ScriptStatement::Native));
             self.table(KEY, format!("select {key} as k"));
             let message = format!(
-                "the environment variable {variable} must contain the key for masks, with at least {MIN_KEY_LENGTH} bytes"
+                "the environment variable {variable} must contain the key for masks, with at \
+                 least {MIN_KEY_LENGTH} bytes"
             );
             self.require(
                 format!("(select octet_length(k) from {table}) >= {MIN_KEY_LENGTH}"),
@@ -113,7 +115,8 @@ impl PipelineLowering<'_> {
                 ))
             }
             Mask::Partial { keep } => Some(format!(
-                "case when length({value}) <= {keep} then repeat('*', length({value})) else repeat('*', length({value}) - {keep}) || right({value}, {keep}) end"
+                "case when length({value}) <= {keep} then repeat('*', length({value})) else \
+                 repeat('*', length({value}) - {keep}) || right({value}, {keep}) end"
             )),
             Mask::Generalise { to } if is_time(ty) => {
                 typed(&format!("date_trunc({}, {value})", quote::text(to)))
@@ -132,7 +135,8 @@ impl PipelineLowering<'_> {
                     wide(&quote::text(&lowest)),
                 );
                 typed(&format!(
-                    "case when {value} is not null then greatest({number} - ({number} % {step} + {step}) % {step}, {lowest}) end"
+                    "case when {value} is not null then greatest({number} - ({number} % {step} + \
+                     {step}) % {step}, {lowest}) end"
                 ))
             }
             Mask::Hash | Mask::Tokenise | Mask::Encrypt => None,

@@ -1,7 +1,8 @@
 //! Lowers a pipeline to statements.
 //!
-//! A stage that can reject rows becomes a table `VIEW:checked`, with all rows and a column for each rule, and a view of the rows that
-//! pass. The table keeps a database from evaluating later expressions in rows that were rejected.
+//! A stage that can reject rows becomes a table `VIEW:checked`, with all rows and a column for each
+//! rule, and a view of the rows that pass. The table keeps a database from evaluating later
+//! expressions in rows that were rejected.
 
 pub(crate) mod cells;
 mod formats;
@@ -137,7 +138,8 @@ impl LayeredQuery {
         }
     }
 
-    /// If `is_fence`, the database computes the layer as a whole, and does not move expressions across it.
+    /// If `is_fence`, the database computes the layer as a whole, and does not move expressions
+    /// across it.
     fn push(&mut self, query: &str, is_fence: bool) {
         self.from = format!("layer{}", self.earlier.len() + 1);
         self.earlier.push(format!(
@@ -237,7 +239,8 @@ impl PipelineLowering<'_> {
         outputs.extend(self.quarantine_outputs()?);
         self.verdicts()?;
 
-        // The records may have columns outside the contract, and nobody has said whether these are sensitive.
+        // The records may have columns outside the contract, and nobody has said whether these are
+        // sensitive.
         self.out.statements.extend(
             self.records
                 .values()
@@ -403,8 +406,9 @@ impl PipelineLowering<'_> {
         self.record(&values.collect::<Vec<_>>(), sensitive)
     }
 
-    /// Stores the rows of `query`, which has the columns of `rows` and of `rules`. Those that pass become the view `rows.name`, which is
-    /// not quoted yet. `record` shows the others in the quarantine, unless they are records of a source.
+    /// Stores the rows of `query`, which has the columns of `rows` and of `rules`. Those that pass
+    /// become the view `rows.name`, which is not quoted yet. `record` shows the others in the
+    /// quarantine, unless they are records of a source.
     fn gate(
         &mut self,
         stage: &str,

@@ -60,7 +60,8 @@ impl<'c> StageChecks<'c> {
         ));
     }
 
-    /// The query with `columns` and a column for each rule. `is_numbered` says whether the rows have the column [`ROW`].
+    /// The query with `columns` and a column for each rule. `is_numbered` says whether the rows
+    /// have the column [`ROW`].
     pub(super) fn query(
         &self,
         mut layers: LayeredQuery,
@@ -137,7 +138,8 @@ impl<'a> PipelineLowering<'a> {
             .map(|(node, _)| node)
     }
 
-    /// Adds the rules of a contract for `rows`. `present` has a condition for each cell of a text source: whether it was not null.
+    /// Adds the rules of a contract for `rows`. `present` has a condition for each cell of a text
+    /// source: whether it was not null.
     pub(super) fn contract<'c>(
         &mut self,
         checks: &mut StageChecks<'c>,

@@ -166,7 +166,8 @@ impl<'a> PipelineLowering<'a> {
         })
     }
 
-    /// The rows that `filter` routes to the sink, cast to its types and flagged if they are deletes.
+    /// The rows that `filter` routes to the sink, cast to its types and flagged if they are
+    /// deletes.
     fn routed_rows(
         &mut self,
         sink: &SinkNode,
@@ -247,7 +248,8 @@ impl<'a> PipelineLowering<'a> {
         sink.columns.iter().map(column).collect()
     }
 
-    /// The outputs for the sinks with `on=invalid`. Without one, the quarantine has a table of its own, as it has a file in a run.
+    /// The outputs for the sinks with `on=invalid`. Without one, the quarantine has a table of its
+    /// own, as it has a file in a run.
     pub(super) fn quarantine_outputs(&mut self) -> EmitResult<Vec<OutputTable>> {
         let pipeline = self.pipeline;
         self.comment("The quarantine");

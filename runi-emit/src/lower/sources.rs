@@ -1,4 +1,5 @@
-//! Sources: a table with the records as they were read, and the stage that converts and checks them.
+//! Sources: a table with the records as they were read, and the stage that converts and checks
+//! them.
 
 use super::cells::{from_json, from_text, shown};
 use super::rules::StageChecks;
@@ -16,7 +17,8 @@ use runi_model::ir::{PipelineNode, RowRoute, SinkNode, SourceNode, StorageFormat
 use runi_model::schema::Column;
 use runi_model::types::DataType;
 
-/// The record in the quarantine if it cannot be parsed, so that its sensitive cells cannot be told from the others.
+/// The record in the quarantine if it cannot be parsed, so that its sensitive cells cannot be told
+/// from the others.
 const WITHHELD: &str =
     r#"'{"withheld":"the record may contain sensitive values; use its position to find it"}'"#;
 
@@ -30,7 +32,8 @@ enum CellEncoding<'s> {
     Written(&'s SinkNode),
 }
 
-/// Whether the cells of an output come back unchanged. With `nulls="NA"`, for example, the text `NA` would become null.
+/// Whether the cells of an output come back unchanged. With `nulls="NA"`, for example, the text
+/// `NA` would become null.
 fn reads_as_written(source: &StorageFormat, sink: &StorageFormat) -> bool {
     match (source, sink) {
         (StorageFormat::Csv(read), StorageFormat::Csv(written)) => {
@@ -157,7 +160,8 @@ impl<'a> PipelineLowering<'a> {
         Ok(())
     }
 
-    /// SQL for the typed value of a raw cell and, if decoding can fail, for whether the cell is present.
+    /// SQL for the typed value of a raw cell and, if decoding can fail, for whether the cell is
+    /// present.
     fn decode_cell(
         &mut self,
         node: &PipelineNode,
@@ -233,7 +237,8 @@ impl<'a> PipelineLowering<'a> {
                 WITHHELD
             };
             format!(
-                "case when runi_sql.json_kind(runi_sql.json_value(line)) = 'object' then {} else {line} end",
+                "case when runi_sql.json_kind(runi_sql.json_value(line)) = 'object' then {} else \
+                 {line} end",
                 self.record(&fields, &node.sensitive)
             )
         } else {

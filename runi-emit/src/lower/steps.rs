@@ -79,7 +79,8 @@ impl RowStepState {
         }
     }
 
-    /// Marks the rows in which one of the values fails, so that no later layer evaluates anything in them.
+    /// Marks the rows in which one of the values fails, so that no later layer evaluates anything
+    /// in them.
     fn guard<'v>(&mut self, values: impl IntoIterator<Item = &'v TranslatedExpr>) {
         let fails: Vec<&str> = values
             .into_iter()
@@ -382,7 +383,8 @@ impl PipelineLowering<'_> {
     ) -> EmitResult<()> {
         let mut values = Vec::new();
         for (column, sql) in assignments {
-            // The other rows keep their values, so the column keeps its type. The same holds for `null`, which has no type.
+            // The other rows keep their values, so the column keeps its type. The same holds for
+            // `null`, which has no type.
             let keeps_type = !step.when.is_empty()
                 || resolve_expr(sql, &state.schema, &step.bindings)?.ty == DataType::Null;
             let wanted = state

@@ -1,4 +1,5 @@
-//! Rust code in the layout of rustfmt. Texts come from a workspace, whose author may try to inject code, so they only become literals.
+//! Rust code in the layout of rustfmt. Texts come from a workspace, whose author may try to inject
+//! code, so they only become literals.
 
 use crate::quote::one_line;
 use crate::{EmitResult, Unsupported};
@@ -11,9 +12,11 @@ const INDENT: usize = 4;
 /// rustfmt fills the lines of a list whose items are not longer.
 const SHORT_ITEM: usize = 10;
 
-const RESERVED: &str = "abstract as async await become box break const continue crate do dyn else enum extern false final fn for gen if impl in \
-    let loop macro match mod move mut override priv pub ref return self static struct super trait true try type typeof unsafe unsized use \
-    virtual where while yield aux con nul prn decimal list record local_timestamp utc_timestamp main";
+const RESERVED: &str = "abstract as async await become box break const continue crate do dyn \
+     else enum extern false final fn for gen if impl in let loop macro match mod move mut \
+     override priv pub ref return self static struct super trait true try type typeof unsafe \
+     unsized use virtual where while yield aux con nul prn decimal list record local_timestamp \
+     utc_timestamp main";
 
 #[derive(Clone)]
 pub(super) enum RustCode {
@@ -118,7 +121,8 @@ pub(super) fn texts<T: AsRef<str>>(items: impl IntoIterator<Item = T>) -> RustCo
     RustCode::list(items.into_iter().map(|item| text(item.as_ref())).collect())
 }
 
-/// SQL that this crate has written. Its line breaks are never inside quotes, and it has no other control characters.
+/// SQL that this crate has written. Its line breaks are never inside quotes, and it has no other
+/// control characters.
 pub(super) fn query(sql: &str) -> RustCode {
     if sql.contains('\n') {
         raw(&sql.replace('\n', "\n        ")).into()

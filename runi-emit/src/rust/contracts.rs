@@ -25,7 +25,8 @@ pub(super) fn policy(on_fail: OnFail) -> RustCode {
 }
 
 impl ContractFunctions {
-    /// The call of its function, for rows with the types of its fields, or else with those of `schema`.
+    /// The call of its function, for rows with the types of its fields, or else with those of
+    /// `schema`.
     pub(super) fn of(
         &mut self,
         binding: &ContractBinding,

@@ -36,7 +36,8 @@ pub struct GeneratedCrate {
     pub gaps: Vec<EmitGap>,
 }
 
-/// The crate for pipelines in any order. Those with an interval must be the result of [`Pipeline::during`].
+/// The crate for pipelines in any order. Those with an interval must be the result of
+/// [`Pipeline::during`].
 #[must_use]
 pub fn rust(pipelines: &[Pipeline]) -> GeneratedCrate {
     let mut contracts = contracts::ContractFunctions::default();
@@ -100,7 +101,8 @@ fn fixed_files() -> impl Iterator<Item = (String, String)> {
         ),
     ];
 
-    // The versions with which Runi was tested. The first build removes the packages that the crate does not need.
+    // The versions with which Runi was tested. The first build removes the packages that the crate
+    // does not need.
     let packages = include_str!("../../../Cargo.lock")
         .split_inclusive("\n\n")
         .filter(|package| !package.contains("name = \"runi-"));

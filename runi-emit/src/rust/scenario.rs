@@ -378,7 +378,8 @@ impl ScenarioWriter<'_> {
     ) -> EmitResult<()> {
         let (before, mut pairs) = (schema.clone(), Vec::new());
         for (column, sql) in assignments {
-            // The other rows keep their values, so the column keeps its type. The same holds for `null`, which has no type.
+            // The other rows keep their values, so the column keeps its type. The same holds for
+            // `null`, which has no type.
             let keeps_type = !step.when.is_empty()
                 || resolve_expr(sql, &before, &step.bindings)?.ty == DataType::Null;
             let wanted = before

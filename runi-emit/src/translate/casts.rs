@@ -46,7 +46,8 @@ pub(crate) fn cast(
         (_, Boolean) if from.is_integer() => return Ok(format!("({value} <> 0)")),
         // PostgreSQL would keep only 15 digits of a float, and its decimals can be NaN.
         (_, Decimal { scale, .. }) if is_float(from) => format!(
-            "(cast(replace(cast(runi_sql.round({value} * cast('1e{scale}' as double precision)) as text), 'NaN', '?') as decimal(38, 0)) * {})",
+            "(cast(replace(cast(runi_sql.round({value} * cast('1e{scale}' as double precision)) \
+             as text), 'NaN', '?') as decimal(38, 0)) * {})",
             if *scale > 0 {
                 format!("0.{:0>1$}", 1, usize::from(scale.unsigned_abs()))
             } else {
@@ -102,7 +103,8 @@ pub(super) fn try_cast(
     parsed.ok_or_else(|| Unsupported::new(format!("`try_cast` from `{from}` to `{to}`")))
 }
 
-/// Null if the text is not a value of the type. `None` for types that cannot be read. A cast accepts more than a cell of a source.
+/// Null if the text is not a value of the type. `None` for types that cannot be read. A cast
+/// accepts more than a cell of a source.
 fn parse(dialect: &dyn ScriptDialect, text: &str, ty: &DataType) -> EmitResult<Option<String>> {
     let name = dialect.type_name(ty)?;
     let trimmed = format!("trim(both {} from {text})", quote::text(" \t\r\n"));

@@ -141,7 +141,8 @@ impl TranslationScope<'_> {
     /// Translates `like` and regular expressions. Returns `None` for any other call.
     fn pattern_call(&self, name: &str, args: &[Scalar]) -> EmitResult<Option<String>> {
         Ok(Some(match (name, args) {
-            // DuckDB has no escape character by default, and the databases differ if a pattern ends with one.
+            // DuckDB has no escape character by default, and the databases differ if a pattern ends
+            // with one.
             ("like", [text, pattern])
                 if constant(pattern).is_some_and(|pattern| !pattern.ends_with('\\')) =>
             {

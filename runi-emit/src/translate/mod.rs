@@ -1,6 +1,7 @@
 //! Translates expressions by their meaning. Everything that is not listed here is rejected.
 //!
-//! Each result can be an operand: operators come with their parentheses. It has the type that Runi gives it.
+//! Each result can be an operand: operators come with their parentheses. It has the type that Runi
+//! gives it.
 
 mod casts;
 mod functions;
@@ -90,7 +91,8 @@ pub(crate) fn case(
     Ok(sql + " end")
 }
 
-/// Joins parts with `and` or `or`. Runi does not evaluate a part in rows where an earlier one decides. Others only promise that for `case`.
+/// Joins parts with `and` or `or`. Runi does not evaluate a part in rows where an earlier one
+/// decides. Others only promise that for `case`.
 pub(crate) fn chain(
     parts: &[&Scalar],
     op: &str,

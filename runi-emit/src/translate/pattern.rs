@@ -1,4 +1,5 @@
-//! Regular expressions. Classes such as `\d`, and flags such as `(?i)`, differ between engines, so they become explicit ranges.
+//! Regular expressions. Classes such as `\d`, and flags such as `(?i)`, differ between engines, so
+//! they become explicit ranges.
 
 use crate::dialect::ScriptDialect;
 use crate::{EmitResult, Unsupported, quote};
@@ -67,7 +68,8 @@ pub(super) fn replace(
     ))
 }
 
-/// Runi takes the first match at a position, and PostgreSQL the longest. They are the same if only single characters are repeated, greedily.
+/// Runi takes the first match at a position, and PostgreSQL the longest. They are the same if only
+/// single characters are repeated, greedily.
 fn has_one_match(hir: &Hir) -> bool {
     match hir.kind() {
         HirKind::Empty | HirKind::Literal(_) | HirKind::Class(_) | HirKind::Look(_) => true,

@@ -1,4 +1,5 @@
-//! Translates `select`s. Operators share one `select` as long as they come in the order in which SQL applies its clauses.
+//! Translates `select`s. Operators share one `select` as long as they come in the order in which
+//! SQL applies its clauses.
 
 use super::{TranslationScope, bare, parts};
 use crate::quote::{self, indented, item};
@@ -292,7 +293,8 @@ impl TranslationScope<'_> {
     fn filter(&self, input: &Relation, condition: &Scalar) -> EmitResult<DialectSelect> {
         let mut select = self.up_to(input, SelectClause::Group)?;
         if condition.can_fail {
-            // The offset keeps the database from evaluating the condition in rows that joins and other conditions remove.
+            // The offset keeps the database from evaluating the condition in rows that joins and
+            // other conditions remove.
             let safe = self.values(&select.columns, &safe_parts(condition))?;
             if select.last == SelectClause::Group {
                 &mut select.having
@@ -343,7 +345,8 @@ impl TranslationScope<'_> {
         };
         columns.extend(self.values(&select.columns, aggregates)?);
 
-        // Without keys, only an aggregate among the columns makes one row of all. So these must not be replaced.
+        // Without keys, only an aggregate among the columns makes one row of all. So these must not
+        // be replaced.
         Ok(DialectSelect {
             last: if keys.is_empty() {
                 SelectClause::Columns

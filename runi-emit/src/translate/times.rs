@@ -1,4 +1,5 @@
-//! Dates and times as text. The databases have other formats and guess more, so the text is built and taken apart piece by piece.
+//! Dates and times as text. The databases have other formats and guess more, so the text is built
+//! and taken apart piece by piece.
 
 use super::matches;
 use crate::dialect::ScriptDialect;
@@ -165,7 +166,8 @@ pub(super) fn bin(time: &str, interval: &str) -> Option<String> {
         part(time, "microseconds"),
     );
     let since = format!(
-        "(cast({time} as date) - date '1970-01-01') * {DAY} + cast({hour} * 60 + {minute} as bigint) * 60000000 + {micros}"
+        "(cast({time} as date) - date '1970-01-01') * {DAY} + cast({hour} * 60 + {minute} as \
+         bigint) * 60000000 + {micros}"
     );
     Some(format!(
         "({time} - ((({since}) % {length} + {length}) % {length}) * interval '1 microsecond')"

@@ -32,7 +32,8 @@ pub(super) struct MaskChain {
 
 #[derive(Debug, Clone)]
 pub(super) struct ErasureColumn {
-    /// Its origins are columns of other datasets. The other facts are about the whole way from the first source.
+    /// Its origins are columns of other datasets. The other facts are about the whole way from the
+    /// first source.
     pub(super) flow: ValueFlow,
     /// `None` if no key tells which value a cell has.
     pub(super) form: Option<MaskChain>,

@@ -1,7 +1,7 @@
 //! Follows the columns of sources through the steps of a scenario.
 //!
-//! The lineage of a sink only says that a column is computed. An erasure has to know more: `lower(email)` still names the same person, but
-//! `id + 1` names another one.
+//! The lineage of a sink only says that a column is computed. An erasure has to know more:
+//! `lower(email)` still names the same person, but `id + 1` names another one.
 
 use runi_model::ir::{
     NodeKind, Pipeline, PipelineNode, QueryNode, RowAction, RowsNode, SourceNode,
@@ -50,7 +50,8 @@ impl ValueFlow {
             return;
         };
         self.merge(other);
-        // The privacy proof also accepts a text without its punctuation, but this could be that of another person.
+        // The privacy proof also accepts a text without its punctuation, but this could be that of
+        // another person.
         let only_cleans = how.masks.has(MaskSet::PARTIAL)
             && !words(sql)
                 .iter()

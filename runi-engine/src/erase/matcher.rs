@@ -47,7 +47,8 @@ pub(super) struct MatchObservations {
     pub(super) mentioned_by: BTreeSet<String>,
     /// The contracts that the person's rows are joined with.
     pub(super) others: BTreeSet<String>,
-    /// Whether a row has a key of the person, but another value, or none, in the field of the subject.
+    /// Whether a row has a key of the person, but another value, or none, in the field of the
+    /// subject.
     pub(super) has_stranger: bool,
     /// Whether a cell was encrypted with another key.
     pub(super) has_unreadable: bool,
@@ -391,7 +392,8 @@ impl ColumnMatchers {
             return verdict;
         };
 
-        // The number of an order does not outweigh its customer: the order can change hands, and the number can be used again.
+        // The number of an order does not outweigh its customer: the order can change hands, and
+        // the number can be used again.
         let is_doubted = |(test, text, is_found): &(&ColumnMatcher, String, bool)| {
             test.depth < depth && !is_found
                 || test.depth == depth

@@ -8,8 +8,8 @@
 //! report           what was removed, and what was not reached
 //! ```
 //!
-//! The search repeats until no target tells another key of the person. Only then are rows removed. The targets that tell keys come last, so
-//! an erasure that was killed can be repeated.
+//! The search repeats until no target tells another key of the person. Only then are rows removed.
+//! The targets that tell keys come last, so an erasure that was killed can be repeated.
 
 mod datasets;
 mod flow;
@@ -49,18 +49,20 @@ pub struct ErasureRequest {
     pub with: BTreeSet<String>,
     /// Whether all rows with the value are of one person, although they look like those of several.
     pub is_one_person: bool,
-    /// Whether to remove the rows that tell the person's keys, although a target that needs these was not reached.
+    /// Whether to remove the rows that tell the person's keys, although a target that needs these
+    /// was not reached.
     pub keeps_going: bool,
     pub is_preview: bool,
-    /// Scenarios whose outputs are out of reach. They still have to learn which of their inputs have only lost rows.
+    /// Scenarios whose outputs are out of reach. They still have to learn which of their inputs
+    /// have only lost rows.
     pub other_readers: Vec<Pipeline>,
 }
 
 /// Why an erasure has changed nothing, or has stopped.
 #[derive(Debug)]
 pub enum EraseError {
-    /// The request does not fit the workspace. `what` is a sentence without `name`, which may have the value. `known` has the
-    /// names that were possible.
+    /// The request does not fit the workspace. `what` is a sentence without `name`, which may have
+    /// the value. `known` has the names that were possible.
     Unknown {
         what: String,
         name: String,
@@ -205,12 +207,16 @@ fn sweep_cluster_states(
         // Only the next run of the scenario completes the publish. It would bring the person back.
         if runi_io::commit::is_publishing(&options.root, &state)? {
             let why = format!(
-                "a run of `{slug}` has not published all of its outputs; run `runi runs trigger {slug} --wait`, and erase again"
+                "a run of `{slug}` has not published all of its outputs; run \
+                 `runi runs trigger {slug} --wait`, and erase again"
             );
             return Err(EngineError::context("cannot erase")(why));
         }
         if runi_io::temp::sweep_below(&options.root, &state)?.1 > 0 {
-            problems.push(format!("a run of `{slug}` still has temporary files; run `runi runs trigger {slug} --wait`, and erase again"));
+            problems.push(format!(
+                "a run of `{slug}` still has temporary files; run \
+                 `runi runs trigger {slug} --wait`, and erase again"
+            ));
         }
     }
     Ok(problems)
@@ -286,13 +292,42 @@ fn not_searched(pipelines: &[Pipeline], targets: &[ErasureTarget<'_>]) -> Vec<St
         .any(|column| !column.form.keyed.is_empty());
 
     let all = [
-        (!unrelated.is_empty()).then(|| format!("outputs to which no lineage and no `@references` leads, such as {}", some(&unrelated))),
-        Some("quarantined records in which all cells that could name the person are `***`".to_owned()),
-        Some("backups, snapshots, earlier versions of objects, and copies that people or other programs have made".to_owned()),
-        Some("outputs that no scenario writes any more, or that an earlier `--var` or override has named".to_owned()),
-        Some("columns that no sink writes any more, except in Delta tables, and free text that only mentions the person".to_owned()),
-        is_hashed.then(|| "hashes and tokens that were made with an earlier `mask_key` or mask, or of another spelling".to_owned()),
-        (!goldens.is_empty()).then(|| format!("goldens and their history in git, such as {}", some(&goldens))),
+        (!unrelated.is_empty()).then(|| {
+            format!(
+                "outputs to which no lineage and no `@references` leads, such as {}",
+                some(&unrelated)
+            )
+        }),
+        Some(
+            "quarantined records in which all cells that could name the person are `***`"
+                .to_owned(),
+        ),
+        Some(
+            "backups, snapshots, earlier versions of objects, and copies that people or other \
+             programs have made"
+                .to_owned(),
+        ),
+        Some(
+            "outputs that no scenario writes any more, or that an earlier `--var` or override \
+             has named"
+                .to_owned(),
+        ),
+        Some(
+            "columns that no sink writes any more, except in Delta tables, and free text that \
+             only mentions the person"
+                .to_owned(),
+        ),
+        is_hashed.then(|| {
+            "hashes and tokens that were made with an earlier `mask_key` or mask, \
+             or of another spelling"
+                .to_owned()
+        }),
+        (!goldens.is_empty()).then(|| {
+            format!(
+                "goldens and their history in git, such as {}",
+                some(&goldens)
+            )
+        }),
     ];
     all.into_iter().flatten().collect()
 }
@@ -307,7 +342,8 @@ struct Erasure<'a> {
 }
 
 impl Erasure<'_> {
-    /// Only when all keys are known can a row be somebody else's. Its keys are then in doubt, and so are those that they have led to.
+    /// Only when all keys are known can a row be somebody else's. Its keys are then in doubt, and
+    /// so are those that they have led to.
     fn search(&mut self, targets: &[ErasureTarget<'_>]) -> Result<Vec<ErasureSearch>, EngineError> {
         loop {
             let (searches, before) = (self.follow_keys(targets)?, self.person.doubtful.len());
@@ -430,10 +466,12 @@ impl Erasure<'_> {
         let mut problems = Vec::new();
         if target.report.kind == ErasureTargetKind::Source && found.rows > 0 {
             let problem = if target.location.format.is_log() {
-                "Runi cannot delete messages, so those that are unread or wait for a window bring the person back; erase again when the stream has \
-                 written them, and let the brokers delete them"
+                "Runi cannot delete messages, so those that are unread or wait for a window \
+                 bring the person back; erase again when the stream has written them, and let \
+                 the brokers delete them"
             } else {
-                "Runi does not change sources, so the next run brings the person back; remove their rows here"
+                "Runi does not change sources, so the next run brings the person back; remove \
+                 their rows here"
             };
             problems.push(problem.to_owned());
         }
@@ -453,25 +491,41 @@ impl Erasure<'_> {
             } else {
                 format!(", or add `{}` if they are the person's own", with.join(" "))
             };
-            problems.push(format!("rows that may be about other people name the person, and stay; change them in the sources{or}"));
+            problems.push(format!(
+                "rows that may be about other people name the person, and \
+                 stay; change them in the sources{or}"
+            ));
         }
         if target.location.format.is_log()
             && target.report.kind != ErasureTargetKind::Source
             && found.rows > 0
         {
-            problems.push("only brokers delete messages; produce tombstones for a compacted topic, or wait for its retention".to_owned());
+            problems.push(
+                "only brokers delete messages; produce tombstones for a compacted \
+                 topic, or wait for its retention"
+                    .to_owned(),
+            );
         }
         if target.location.plugin_connector().is_some()
             && target.report.kind != ErasureTargetKind::Source
             && target.columns().next().is_some()
         {
-            problems.push("a plugin has passed its rows on; look for the person in the system that received them".to_owned());
+            problems.push(
+                "a plugin has passed its rows on; look for the person in the system \
+                 that received them"
+                    .to_owned(),
+            );
         }
         if seen.has_unreadable {
-            problems.push("it has cells that were encrypted with another key; erase again in an environment with that key".to_owned());
+            problems.push(
+                "it has cells that were encrypted with another key; erase again in an \
+                 environment with that key"
+                    .to_owned(),
+            );
         }
         if target.report.kind != ErasureTargetKind::Source {
-            let why = "which Runi cannot trace to a source; undo the change of its scenario and erase again, or check these rows yourself";
+            let why = "which Runi cannot trace to a source; undo the change of its scenario and \
+                 erase again, or check these rows yourself";
             problems.extend(
                 seen.outdated
                     .iter()
@@ -480,7 +534,8 @@ impl Erasure<'_> {
         }
         if found.is_in_paths {
             problems.push(
-                "the log of the table keeps the name of the person's partition; copy the rows to a new table, and delete this one"
+                "the log of the table keeps the name of the person's partition; copy the rows to \
+                 a new table, and delete this one"
                     .to_owned(),
             );
         }
@@ -528,8 +583,11 @@ impl Erasure<'_> {
                 .identifiers
                 .get(column.role.identifier)
                 .map_or("", |identifier| &identifier.name);
-            problems
-                .push(format!("no row contains the person's `{key}` in the form that `{}` has; erase them by this field, too", column.name));
+            problems.push(format!(
+                "no row contains the person's `{key}` in the form that `{}` has; \
+                     erase them by this field, too",
+                column.name
+            ));
         }
 
         let has_key = target.columns().any(|column| {
@@ -548,7 +606,8 @@ impl Erasure<'_> {
             .find(|column| is_open && column.needs_spelling && column.role.identifier == SUBJECT)
         {
             problems.push(format!(
-                "`{}` has no hash of this spelling, but may have one of another; erase again with the address exactly as the source had it",
+                "`{}` has no hash of this spelling, but may have one of another; erase again \
+                 with the address exactly as the source had it",
                 column.name
             ));
         }
@@ -576,7 +635,8 @@ impl Erasure<'_> {
             waits_for.filter(|_| target.identifiers().len() > 1 && target.report.found.own() > 0)
         {
             let why = format!(
-                "its rows stay, because they tell the keys for `{other}`; erase again when that works, or add `--keep-going`"
+                "its rows stay, because they tell the keys for `{other}`; erase again when that \
+                 works, or add `--keep-going`"
             );
             target.report.problems.push(why);
             return Ok(());

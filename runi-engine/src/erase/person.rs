@@ -27,7 +27,8 @@ pub(super) struct KnownIdentifier {
 pub(super) struct DataSubject<'a> {
     pub(super) identifiers: &'a [SubjectIdentifier],
     pub(super) known: HashSet<KnownIdentifier>,
-    /// The known keys that are also in rows of somebody else, such as the number of an order that has changed hands.
+    /// The known keys that are also in rows of somebody else, such as the number of an order that
+    /// has changed hands.
     pub(super) doubtful: HashSet<KnownIdentifier>,
 }
 
@@ -38,7 +39,8 @@ impl DataSubject<'_> {
             .filter(move |known| known.identifier == identifier)
     }
 
-    /// The texts that the person has in a column, once it is decrypted. Each has the known values that it stands for.
+    /// The texts that the person has in a column, once it is decrypted. Each has the known values
+    /// that it stands for.
     ///
     /// # Errors
     /// When the key of a mask is missing.
@@ -144,7 +146,8 @@ fn hashed(
         .collect()
 }
 
-/// The text by which values of a type are compared, such as `7` for `007`. `None` if it is not such a value.
+/// The text by which values of a type are compared, such as `7` for `007`. `None` if it is not such
+/// a value.
 pub(super) fn canonical_text(ty: &DataType, text: &str) -> Option<String> {
     if ty.is_textual() {
         return Some(text.to_owned());

@@ -1,7 +1,8 @@
 //! Decides which columns tell whose a row is.
 //!
-//! The field of the subject is the first identifier. The keys of the person's rows are further ones, and so are those of rows that refer to
-//! them. In case of doubt, a column only mentions the person: its rows are reported, but stay.
+//! The field of the subject is the first identifier. The keys of the person's rows are further
+//! ones, and so are those of rows that refer to them. In case of doubt, a column only mentions the
+//! person: its rows are reported, but stay.
 
 use super::ErasureRequest;
 use super::datasets::{ErasureColumn, ErasureDatasets};
@@ -41,7 +42,8 @@ pub(super) struct SubjectRoles<'a> {
     pub(super) untidy: BTreeSet<ColumnId>,
     /// The columns with data of other people, by the contract of these.
     pub(super) of_others: BTreeMap<String, BTreeSet<ColumnId>>,
-    /// The contract of the subject, unless the request says that its rows are all the person's own, whatever they are joined with.
+    /// The contract of the subject, unless the request says that its rows are all the person's own,
+    /// whatever they are joined with.
     pub(super) joined: Option<String>,
 }
 
@@ -244,7 +246,8 @@ impl<'a> SubjectRoles<'a> {
         }
     }
 
-    /// Whether a row that refers to the person can be about somebody else: a customer refers to their adviser, a payment to two people.
+    /// Whether a row that refers to the person can be about somebody else: a customer refers to
+    /// their adviser, a payment to two people.
     fn may_be_of_others(
         &self,
         from: &Contract,
@@ -289,7 +292,8 @@ impl<'a> SubjectRoles<'a> {
         others().any(|name| name == by.contract)
     }
 
-    /// Finds the sources about other people, because a join can put their data beside that of the person.
+    /// Finds the sources about other people, because a join can put their data beside that of the
+    /// person.
     fn find_others(&mut self, request: &ErasureRequest) {
         let own = self.with_own_rows();
         for (at, dataset) in self

@@ -1,4 +1,5 @@
-//! Searches a target, and removes rows from it. Files are written again here; tables do it themselves.
+//! Searches a target, and removes rows from it. Files are written again here; tables do it
+//! themselves.
 
 use super::matcher::SubjectMatcher;
 use super::report::ErasureTargetKind;
@@ -40,7 +41,8 @@ impl<'a> ErasureStore<'a> {
         } else {
             options.connectors.written(&target.location)
         };
-        // What such a connector reads need not be what it has got. The report says that the target was not reached.
+        // What such a connector reads need not be what it has got. The report says that the target
+        // was not reached.
         if !is_source && location.plugin_connector().is_some() {
             return Ok(Vec::new());
         }
@@ -207,7 +209,9 @@ impl<'a> ErasureStore<'a> {
                 && !self.location.only_appends()
                 && (!decoded.malformed.is_empty() || !decoded.failures.is_empty())
             {
-                let why = "it has records that its sink would not write; run its scenario again, or delete it".to_owned();
+                let why = "it has records that its sink would not write; run its scenario again, \
+                     or delete it"
+                    .to_owned();
                 return Err(EngineError::context(format!(
                     "cannot read `{}`",
                     self.location.path

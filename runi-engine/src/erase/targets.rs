@@ -19,7 +19,8 @@ pub(super) struct SearchedColumn {
     pub(super) is_loose: bool,
     /// Whether its value belongs to the same row of a source as those of the other columns.
     pub(super) is_reliable: bool,
-    /// Whether it has hashes of addresses as they were spelled, so that the request finds only those that it spells alike.
+    /// Whether it has hashes of addresses as they were spelled, so that the request finds only
+    /// those that it spells alike.
     pub(super) needs_spelling: bool,
 }
 
@@ -31,7 +32,8 @@ pub(super) struct SearchLayout {
     pub(super) others: BTreeSet<String>,
     /// [`SubjectRoles::joined`], if a column comes from a join.
     pub(super) joined: Option<String>,
-    /// The columns whose values the lineage explains. A table can have others from earlier versions of its sink.
+    /// The columns whose values the lineage explains. A table can have others from earlier versions
+    /// of its sink.
     pub(super) explained: BTreeSet<String>,
 }
 
@@ -89,7 +91,8 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
     );
     let derived = datasets.downstream(of_person().collect());
 
-    // A column that is computed now may have addresses in its older rows. Other values, such as numbers, could be there by chance.
+    // A column that is computed now may have addresses in its older rows. Other values, such as
+    // numbers, could be there by chance.
     let is_email = roles
         .identifiers
         .get(SUBJECT)
@@ -160,7 +163,8 @@ pub(super) fn targets<'a>(roles: &SubjectRoles<'a>, project: &str) -> Vec<Erasur
     found
 }
 
-/// Says what an output has of the person, apart from their own rows. `has_owners` is whether a column tells whose a row is.
+/// Says what an output has of the person, apart from their own rows. `has_owners` is whether a
+/// column tells whose a row is.
 fn describe_derived(
     report: &mut ErasureTargetReport,
     (at, dataset): (usize, &ErasureDataset<'_>),
@@ -213,11 +217,15 @@ fn describe_derived(
         );
     } else if !open.is_empty() {
         report.problems.push(format!(
-            "it has {}, computed or masked from personal data, but no column identifies the subject of a row; remove the person from the sources, and {again}",
+            "it has {}, computed or masked from personal data, but no column identifies the \
+             subject of a row; remove the person from the sources, and {again}",
             quoted_list(&open)
         ));
     } else if dataset.columns.keys().any(|name| among(derived, name)) {
-        report.notes.push(format!("it names nobody, but may be computed from the person's rows; to leave them out, {again}"));
+        report.notes.push(format!(
+            "it names nobody, but may be computed from the person's rows; \
+             to leave them out, {again}"
+        ));
     }
 }
 

@@ -25,14 +25,16 @@ pub(super) fn hash(array: &ArrayRef, function: &KeyedHash) -> Result<ArrayRef, E
         }
         ends.push(digests.len() as i64);
     })?;
-    // 64-bit offsets, because a hash is longer than most values: the hashes of a batch may be too large for 32-bit offsets.
+    // 64-bit offsets, because a hash is longer than most values: the hashes of a batch may be too
+    // large for 32-bit offsets.
     let offsets = OffsetBuffer::new(ends.into());
     let text = LargeStringArray::try_new(offsets, Buffer::from_vec(digests), array.logical_nulls())
         .map_err(EngineError::context("cannot mask a column"))?;
     Ok(Arc::new(text))
 }
 
-/// Replaces all characters except the last `keep` by `*`. A value of `keep` or fewer characters is replaced completely.
+/// Replaces all characters except the last `keep` by `*`. A value of `keep` or fewer characters is
+/// replaced completely.
 pub(super) fn hide_start(array: &ArrayRef, keep: usize) -> Result<ArrayRef, EngineError> {
     let mut out = StringViewBuilder::with_capacity(array.len());
     let mut masked = String::new();

@@ -1,4 +1,5 @@
-//! The mask `encrypt`: AES-256-GCM-SIV (RFC 8452) with a random nonce for each value. `docs/encryption.md` describes the result.
+//! The mask `encrypt`: AES-256-GCM-SIV (RFC 8452) with a random nonce for each value.
+//! `docs/encryption.md` describes the result.
 
 use crate::error::EngineError;
 use aes::Aes256;
@@ -20,13 +21,15 @@ const VERSION: &str = "enc1";
 
 const NONCE_LEN: usize = 12;
 const TAG_LEN: usize = 16;
-/// Texts are padded to a multiple of this length. All numbers, dates and times are shorter, so their length shows nothing: a decimal has at
-/// most 76 digits, a sign, a point and a zero before it.
+/// Texts are padded to a multiple of this length. All numbers, dates and times are shorter, so
+/// their length shows nothing: a decimal has at most 76 digits, a sign, a point and a zero before
+/// it.
 const BLOCK_LEN: usize = 80;
 /// Begins the padding; zeros follow.
 const END_OF_TEXT: u8 = 0x80;
 
-/// A key for the mask `encrypt`. It cannot be printed, compared or serialized, and is erased when it is dropped.
+/// A key for the mask `encrypt`. It cannot be printed, compared or serialized, and is erased when
+/// it is dropped.
 #[derive(Clone)]
 pub struct EncryptionKey {
     cipher: AesGcmSiv<Aes256>,
@@ -53,7 +56,8 @@ impl EncryptionKey {
         }
     }
 
-    /// A key for tests, whose expected values must be the same each time. Equal values get equal results.
+    /// A key for tests, whose expected values must be the same each time. Equal values get equal
+    /// results.
     #[must_use]
     pub fn for_tests(secret: &[u8]) -> Self {
         Self {
@@ -142,7 +146,8 @@ fn associated_data(contract: &str, field: &str) -> Vec<u8> {
     [KEY_DOMAIN, contract.as_bytes(), b"\0", field.as_bytes()].concat()
 }
 
-/// Why a value cannot be decrypted. The message continues the sentence after the place of the value.
+/// Why a value cannot be decrypted. The message continues the sentence after the place of the
+/// value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecryptError {
     /// It does not have the form of an encrypted value.

@@ -25,8 +25,8 @@ pub(super) enum Generalisation {
     Prefix(usize),
 }
 
-/// A step for floats: `units / parts`. Both are integers, unless the step has too many digits. So a multiple such as 0.3 is the same float
-/// as the literal `0.3`.
+/// A step for floats: `units / parts`. Both are integers, unless the step has too many digits. So a
+/// multiple such as 0.3 is the same float as the literal `0.3`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct FloatStep {
     units: f64,
@@ -119,8 +119,8 @@ where
     T: ArrowPrimitiveType,
     T::Native: TryFrom<i128> + Into<i128> + ArrowNativeTypeOp,
 {
-    // If the multiple below a value does not fit the type, the result is the lowest value of the type. For a decimal, this depends on
-    // the precision.
+    // If the multiple below a value does not fit the type, the result is the lowest value of the
+    // type. For a decimal, this depends on the precision.
     let lowest = match array.data_type() {
         DataType::Decimal128(precision, _) => 10_i128
             .checked_pow(u32::from(*precision))

@@ -1,4 +1,5 @@
-//! The masks `hash` and `tokenise`: HMAC-SHA-256 ([RFC 2104](https://www.rfc-editor.org/rfc/rfc2104)).
+//! The masks `hash` and `tokenise`: HMAC-SHA-256 ([RFC
+//! 2104](https://www.rfc-editor.org/rfc/rfc2104)).
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
@@ -26,14 +27,15 @@ pub(crate) fn looks_masked(text: &[u8], is_hash: bool) -> bool {
     }
 }
 
-/// The key of a herd for masks. It cannot be printed, compared or serialized, and its bytes are erased when it is dropped.
+/// The key of a herd for masks. It cannot be printed, compared or serialized, and its bytes are
+/// erased when it is dropped.
 pub struct MaskKey {
     bytes: Zeroizing<Vec<u8>>,
 }
 
 impl MaskKey {
-    /// Copies a key. Use at least 16 random bytes: anyone who knows the key can hash possible values, and compare the results with the
-    /// output.
+    /// Copies a key. Use at least 16 random bytes: anyone who knows the key can hash possible
+    /// values, and compare the results with the output.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Self {
         Self {
@@ -51,7 +53,8 @@ impl MaskKey {
         &self.bytes
     }
 
-    /// The key for one kind of sensitive data: the HMAC-SHA-256 of [`CATEGORY_DOMAIN`] and `category` under this key.
+    /// The key for one kind of sensitive data: the HMAC-SHA-256 of [`CATEGORY_DOMAIN`] and
+    /// `category` under this key.
     pub(super) fn for_category(&self, category: &str) -> Option<Self> {
         let mac = Hmac::<Sha256>::new_from_slice(&self.bytes).ok()?;
         Some(Self::new(
@@ -72,7 +75,8 @@ pub(super) struct KeyedHash {
 }
 
 impl KeyedHash {
-    /// For the mask `hash`. The HMAC uses the key itself, so that other tools can compute the same hashes.
+    /// For the mask `hash`. The HMAC uses the key itself, so that other tools can compute the same
+    /// hashes.
     pub(super) fn hash(key: &MaskKey) -> Option<Self> {
         Self::new(key.bytes(), false)
     }

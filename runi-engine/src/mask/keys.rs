@@ -22,8 +22,13 @@ pub(crate) fn mask_keys(
         .transpose()?;
     let encryption = pipeline.encryption_key.as_ref().map(|reference| {
         if hashes.is_some() && hashes == find_key(reference, origins, root).ok() {
-            let message = "it is also the key for hashes, so whoever can compute these could decrypt; use another one".to_owned();
-            return Err(EngineError::Storage(StorageError::Secret { reference: reference.clone(), message }));
+            let message = "it is also the key for hashes, so whoever can compute these could \
+                 decrypt; use another one"
+                .to_owned();
+            return Err(EngineError::Storage(StorageError::Secret {
+                reference: reference.clone(),
+                message,
+            }));
         }
         encryption_key(reference, origins, root)
     });

@@ -51,12 +51,13 @@ enum MaskAction {
 }
 
 impl MaskPlan {
-    /// Plans the selection, order, types and masks of the columns, for batches with the schema `input`. Encrypted values are bound to
-    /// `contract`, the name of the sink's contract.
+    /// Plans the selection, order, types and masks of the columns, for batches with the schema
+    /// `input`. Encrypted values are bound to `contract`, the name of the sink's contract.
     ///
     /// # Errors
-    /// Returns [`StorageError::Secret`] if a mask needs a key, but the key is missing or has fewer than 16 bytes. Also fails if `input`
-    /// lacks a column, or if a mask does not support the type of its column.
+    /// Returns [`StorageError::Secret`] if a mask needs a key, but the key is missing or has fewer
+    /// than 16 bytes. Also fails if `input` lacks a column, or if a mask does not support the type
+    /// of its column.
     pub fn compile(
         contract: &str,
         columns: &[SinkColumn],
@@ -84,7 +85,8 @@ impl MaskPlan {
                 && !nullable
             {
                 let message = format!(
-                    "the mask `redact` replaces a value of type {} by null, but the column is not nullable",
+                    "the mask `redact` replaces a value of type {} by null, but the column is \
+                     not nullable",
                     column.ty
                 );
                 return Err(cannot_mask(column, message));
@@ -109,7 +111,8 @@ impl MaskPlan {
     /// Selects, casts and masks the columns of a batch.
     ///
     /// # Errors
-    /// When a value does not fit the type of its column, or is null although the column is not nullable.
+    /// When a value does not fit the type of its column, or is null although the column is not
+    /// nullable.
     pub fn apply(&self, batch: &RecordBatch) -> Result<RecordBatch, EngineError> {
         let columns = self
             .columns
@@ -159,7 +162,8 @@ fn action(
     let no_key = |setting: &str| {
         let (name, mask) = (&column.name, mask.name());
         let message = format!(
-            "the column `{name}` has the mask `{mask}`, which needs a key; set `{setting}` in `Runi.toml`"
+            "the column `{name}` has the mask `{mask}`, which needs a key; set `{setting}` in \
+             `Runi.toml`"
         );
         EngineError::Storage(StorageError::Secret {
             reference: setting.to_owned(),
@@ -221,7 +225,8 @@ fn cannot_mask(column: &SinkColumn, message: impl Into<String>) -> EngineError {
     }
 }
 
-/// Casts a column. A value that does not fit is an error, because a sink must not write null instead.
+/// Casts a column. A value that does not fit is an error, because a sink must not write null
+/// instead.
 fn cast_to(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, EngineError> {
     if array.data_type() == ty {
         return Ok(Arc::clone(array));

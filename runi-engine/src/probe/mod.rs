@@ -1,8 +1,10 @@
 //! Finds existing data that a changed contract would reject.
 //!
-//! A probe reads one source with the *new* contract and counts the rows that violate its rules. It writes nothing and ignores the policies.
-//! If there is an *old* contract, rows that it already rejects, by any of its rules, are counted separately. If the footers of Parquet and
-//! Delta files can answer a question, no rows are read ([`ProbeMethod::Statistics`]). Otherwise, all remaining questions share one scan.
+//! A probe reads one source with the *new* contract and counts the rows that violate its rules. It
+//! writes nothing and ignores the policies. If there is an *old* contract, rows that it already
+//! rejects, by any of its rules, are counted separately. If the footers of Parquet and Delta files
+//! can answer a question, no rows are read ([`ProbeMethod::Statistics`]). Otherwise, all remaining
+//! questions share one scan.
 
 mod scan;
 mod statistics;
@@ -55,7 +57,8 @@ fn shown(probe: &ProbeTarget<'_>, text: &str) -> String {
     privacy.shown_path(probe.name, text).into_owned()
 }
 
-/// Opens the source of a probe with a contract, and allows all drift. Reads only the metadata or the first rows.
+/// Opens the source of a probe with a contract, and allows all drift. Reads only the metadata or
+/// the first rows.
 ///
 /// # Errors
 /// When there is no file, or a file has another format.
@@ -66,7 +69,8 @@ fn open(
 ) -> Result<OpenSource, EngineError> {
     let mut contract = contract.clone();
     contract.drift = WARN_ABOUT_DRIFT;
-    // A missing required field would still be an error. Without these rules, it is null in every row.
+    // A missing required field would still be an error. Without these rules, it is null in every
+    // row.
     contract.keys.clear();
     for field in &mut contract.fields {
         field.rules.required = None;
@@ -108,7 +112,8 @@ fn differences(
         .collect())
 }
 
-/// Answers questions about one source, in their order. An answer is `None` if the new contract does not have the rule.
+/// Answers questions about one source, in their order. An answer is `None` if the new contract does
+/// not have the rule.
 ///
 /// # Errors
 /// When there is no file, a file cannot be read, or a rule cannot be compiled.
@@ -121,7 +126,8 @@ fn ask(
     let from_footers = |question: &ProbeQuery| {
         let footers = footers.as_ref()?;
         let answer = footers.answer(probe.contract, question)?;
-        // Footers cannot tell which rows the old contract already rejects. So they are only enough if it rejects no rows at all.
+        // Footers cannot tell which rows the old contract already rejects. So they are only enough
+        // if it rejects no rows at all.
         let is_enough = answer.violating == 0
             || probe
                 .before

@@ -40,7 +40,8 @@ struct CheckedSource {
 /// A batch of a piece with the violated rules of its rows.
 type CheckedBatch = (DecodedBatch, RuleVerdicts);
 
-/// Counts, for each list of rule names, the rows that violate at least one of them. `None` if the contract does not have these rules.
+/// Counts, for each list of rule names, the rows that violate at least one of them. `None` if the
+/// contract does not have these rules.
 pub(super) fn scan(
     connectors: &Connectors,
     probe: &ProbeTarget<'_>,
@@ -92,7 +93,8 @@ pub(super) fn scan(
                     .as_ref()
                     .map(|before| rejected(before, at, batch, &count.before));
                 count.add(probe, &new.rules, batch, verdicts, rejected.as_ref());
-                // Malformed records are in no batch. They violate all rules, including those of the old contract.
+                // Malformed records are in no batch. They violate all rules, including those of the
+                // old contract.
                 let kind = if old.is_some() {
                     &mut count.answer.already_invalid
                 } else {
@@ -126,7 +128,8 @@ fn rejected(
     {
         return verdicts.rows_with(mask);
     }
-    // Otherwise, match the rows by their number. Records that the old contract cannot parse are rejected.
+    // Otherwise, match the rows by their number. Records that the old contract cannot parse are
+    // rejected.
     let mut passed = FxHashSet::default();
     for (DecodedBatch { rows, .. }, verdicts) in before {
         let rejected = verdicts.rows_with(mask);
@@ -154,7 +157,8 @@ fn range(rows: &RowBatch) -> Option<(u64, u64)> {
 }
 
 impl CheckedSource {
-    /// Opens the source with a contract. If `is_wanted` selects a key, this reads the whole source to find its duplicates.
+    /// Opens the source with a contract. If `is_wanted` selects a key, this reads the whole source
+    /// to find its duplicates.
     fn open(
         connectors: &Connectors,
         probe: &ProbeTarget<'_>,
@@ -249,8 +253,8 @@ fn duplicates(
 impl QuestionCount {
     fn new(rules: &ContractRules, old: Option<&ContractRules>, names: &[String]) -> Self {
         let is_asked = |info: &RuleInfo| names.contains(&info.name());
-        // A rule of the old contract that only warns does not reject a row. But if the new rule also only warns, nothing changes for the
-        // row.
+        // A rule of the old contract that only warns does not reject a row. But if the new rule
+        // also only warns, nothing changes for the row.
         let only_warns = rules
             .rules()
             .iter()

@@ -1,7 +1,8 @@
 //! Answers questions from the footers of Parquet files, without reading rows.
 //!
-//! The null counts are exact. If the minimum and the maximum fit a range or an integer type, all values do. Otherwise, the footers do not
-//! contain the number of invalid values, so the rows must be scanned.
+//! The null counts are exact. If the minimum and the maximum fit a range or an integer type, all
+//! values do. Otherwise, the footers do not contain the number of invalid values, so the rows must
+//! be scanned.
 
 use crate::error::EngineError;
 use crate::rules::ContractRules;
@@ -112,7 +113,8 @@ impl ParquetFooters {
             && contract.fields.iter().all(field_holds)
     }
 
-    /// Whether all files have the column with exactly the type of the field, or do not have it. Then all values can be converted.
+    /// Whether all files have the column with exactly the type of the field, or do not have it.
+    /// Then all values can be converted.
     fn reads_as(&self, field: &Field) -> bool {
         let wanted = to_arrow(&field.ty);
         self.files
@@ -185,7 +187,8 @@ fn is_in_range(file: &ArrowReaderMetadata, contract: &Contract, column: &str) ->
     let field = contract.field(column)?;
     let statistics = column_statistics(file, column)?;
     let target = to_arrow(&field.ty);
-    // If the types differ, the cast may reject single values, so the rows must be scanned. The extremes of texts are not exact.
+    // If the types differ, the cast may reject single values, so the rows must be scanned. The
+    // extremes of texts are not exact.
     if statistics.extremes.data_type() != &target || target.is_string() {
         return None;
     }
@@ -203,8 +206,9 @@ fn is_in_range(file: &ArrowReaderMetadata, contract: &Contract, column: &str) ->
     Some((0..batch.num_rows()).all(|row| !verdicts.is_set(row, range.bit)))
 }
 
-/// The footers of all Parquet files of a source or a Delta table on the local disk. `None` for other formats and places, for encrypted
-/// files, for files with columns in their paths, and for tables with deleted rows.
+/// The footers of all Parquet files of a source or a Delta table on the local disk. `None` for
+/// other formats and places, for encrypted files, for files with columns in their paths, and for
+/// tables with deleted rows.
 ///
 /// # Errors
 /// When there is no file or table, or a file is not valid Parquet.

@@ -53,14 +53,16 @@ struct SourcePosition<'a> {
 /// A row as JSON.
 struct QuarantineJson {
     json: String,
-    /// The original cells that are not sensitive, for errors about values that could not be converted.
+    /// The original cells that are not sensitive, for errors about values that could not be
+    /// converted.
     read: Vec<RawCell>,
     /// See [`RawRecords::quotes_texts`](runi_io::rows::RawRecords::quotes_texts).
     quotes_texts: bool,
 }
 
 impl QuarantineJson {
-    /// Adds the original values to the reasons. The batch does not contain values that could not be converted.
+    /// Adds the original values to the reasons. The batch does not contain values that could not be
+    /// converted.
     fn add_originals(&self, reasons: &mut [QuarantineReason], schema: &Schema) {
         if self.read.is_empty() || !reasons.iter().any(|reason| reason.rule.starts_with(TYPE)) {
             return;
@@ -141,7 +143,8 @@ impl QuarantineBuilder {
         self.rows == 0
     }
 
-    /// Quarantines the `selected` rows of a stage. `sensitive` contains the columns of the stage that must not be shown.
+    /// Quarantines the `selected` rows of a stage. `sensitive` contains the columns of the stage
+    /// that must not be shown.
     ///
     /// # Errors
     /// When a value cannot be written as text.
@@ -177,8 +180,8 @@ impl QuarantineBuilder {
         Ok(())
     }
 
-    /// Quarantines a malformed record. Its text is withheld if the source `has_sensitive` columns and raw rows are not allowed, because any
-    /// part of the text may be sensitive.
+    /// Quarantines a malformed record. Its text is withheld if the source `has_sensitive` columns
+    /// and raw rows are not allowed, because any part of the text may be sensitive.
     pub fn push_malformed(
         &mut self,
         source: &str,
@@ -202,8 +205,8 @@ impl QuarantineBuilder {
         self.push(source, contract.as_deref(), &position, &record, &reasons);
     }
 
-    /// Returns the rows as a batch of [`schema`], and empties the builder. The batch has no unused memory, because it may have to wait
-    /// until it is written.
+    /// Returns the rows as a batch of [`schema`], and empties the builder. The batch has no unused
+    /// memory, because it may have to wait until it is written.
     ///
     /// # Errors
     /// When Arrow cannot build the batch.
@@ -270,7 +273,8 @@ impl QuarantineBuilder {
 
             json.push(':');
             match &cell.text {
-                // Another scenario can have computed the cell, so that its value decides whether it is null.
+                // Another scenario can have computed the cell, so that its value decides whether it
+                // is null.
                 _ if hide && !is_raw => push_text(&mut json, HIDDEN),
                 None => json.push_str("null"),
                 // Keep the original text of JSON values, so that numbers do not lose digits.

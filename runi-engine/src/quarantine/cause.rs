@@ -44,7 +44,8 @@ fn is_valid(ty: &DataType, text: &str) -> bool {
     matches!(plain::values(ty, [Some(text)]), Ok(Some((_, None))))
 }
 
-/// What is wrong with a number, as a phrase that continues the sentence after it. `None` if the text is no number.
+/// What is wrong with a number, as a phrase that continues the sentence after it. `None` if the
+/// text is no number.
 fn number_problem(ty: &DataType, text: &str) -> Option<String> {
     let scale = match ty {
         DataType::Decimal128(_, scale) => (*scale).into(),

@@ -33,7 +33,8 @@ pub struct QuarantineExample {
 pub struct QuarantineExamples(Mutex<Vec<QuarantineExample>>);
 
 impl QuarantineExamples {
-    /// Calls `example` only if it is wanted. One with new rules takes the place of one whose rules are there several times.
+    /// Calls `example` only if it is wanted. One with new rules takes the place of one whose rules
+    /// are there several times.
     pub(super) fn offer<E>(
         &self,
         stage: &str,

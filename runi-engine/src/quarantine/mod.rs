@@ -1,11 +1,13 @@
 //! The quarantine stores rejected rows with their reasons.
 //!
-//! Each entry contains the run, the stage, the violated rules, the position in the source, and the row itself. This is the original source
-//! record, or the current row if there was a `select` before the stage.
+//! Each entry contains the run, the stage, the violated rules, the position in the source, and the
+//! row itself. This is the original source record, or the current row if there was a `select`
+//! before the stage.
 //!
-//! Sensitive cells are `***`, unless the herd allows raw rows. The labels of the *source* determine which cells of its records are
-//! sensitive ([`SourcePrivacy`]). The labels of the stage are not enough, because a step may have renamed or dropped the column. All cells
-//! of an unknown source are hidden. Error messages never contain sensitive values, even if raw rows are allowed.
+//! Sensitive cells are `***`, unless the herd allows raw rows. The labels of the *source* determine
+//! which cells of its records are sensitive ([`SourcePrivacy`]). The labels of the stage are not
+//! enough, because a step may have renamed or dropped the column. All cells of an unknown source
+//! are hidden. Error messages never contain sensitive values, even if raw rows are allowed.
 
 mod builder;
 mod cause;
@@ -40,7 +42,8 @@ pub(crate) fn default_location(slug: &str, run_id: &str) -> DataLocation {
     below("", slug, run_id)
 }
 
-/// The patterns for the files of all runs at [`default_location`]: those of the workspace, and those of a cluster.
+/// The patterns for the files of all runs at [`default_location`]: those of the workspace, and
+/// those of a cluster.
 pub(crate) fn default_locations(project: &str, pipeline: &Pipeline) -> [DataLocation; 2] {
     ["", &format!("{}/", pipeline.cluster_state(project))]
         .map(|state| below(state, &pipeline.slug, "*"))

@@ -1,4 +1,5 @@
-//! The records of a replay as a source. They stay in memory, because they have their sensitive cells again.
+//! The records of a replay as a source. They stay in memory, because they have their sensitive
+//! cells again.
 
 use super::waiting::PendingRecord;
 use crate::error::EngineError;
@@ -39,7 +40,8 @@ pub(super) fn cell<'a>(
         .map(|(_, text)| text)
 }
 
-/// The names of the fields with the type `json`, also the earlier ones. Their cells are JSON texts, so a string has quotes.
+/// The names of the fields with the type `json`, also the earlier ones. Their cells are JSON texts,
+/// so a string has quotes.
 pub(super) fn json_fields(contract: &Contract) -> Vec<&str> {
     let names = contract
         .fields
@@ -70,7 +72,8 @@ pub(super) fn with_path(mut record: JsonRecord, file: &str) -> JsonRecord {
     record
 }
 
-/// Reads records of a file again, by their numbers. `None` unless it is the only file with its path, and still has its digest.
+/// Reads records of a file again, by their numbers. `None` unless it is the only file with its
+/// path, and still has its digest.
 pub(super) fn originals(
     source: &DataLocation,
     contract: &Contract,

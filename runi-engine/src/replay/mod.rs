@@ -6,7 +6,8 @@
 //! input     the records as a source, with the cells that the quarantine hides
 //! ```
 //!
-//! A replay is a run without a position, an interval or the identity of a batch. So later runs go on as if it had not happened.
+//! A replay is a run without a position, an interval or the identity of a batch. So later runs go
+//! on as if it had not happened.
 
 mod input;
 mod rules;
@@ -169,7 +170,8 @@ impl<'a> QuarantineReplay<'a> {
     /// Replays the waiting records that `cells` has, by their IDs. It stops after a run that fails.
     ///
     /// # Errors
-    /// When a source cannot be read for the hidden cells, or the key of a mask is not the one that runs have used.
+    /// When a source cannot be read for the hidden cells, or the key of a mask is not the one that
+    /// runs have used.
     pub fn run(&self, cells: &HashMap<String, JsonRecord>) -> Result<ReplayOutcome, EngineError> {
         for reference in self.pipeline.secrets().filter(|_| !self.waiting.is_empty()) {
             runi_io::secret::existing_key(reference, &self.options.secrets, &self.options.root)?;
@@ -316,7 +318,8 @@ impl<'a> QuarantineReplay<'a> {
             })
     }
 
-    /// Replaces each `***` by the cell of the source. Leaves out the records for which this is not possible.
+    /// Replaces each `***` by the cell of the source. Leaves out the records for which this is not
+    /// possible.
     fn with_hidden_cells<'r>(
         &self,
         location: &DataLocation,
@@ -326,7 +329,8 @@ impl<'a> QuarantineReplay<'a> {
     ) -> Result<Vec<ReplayAttempt<'r>>, EngineError> {
         let is_hidden = |cells: &JsonRecord, field: &str| match cell(cells, contract, field) {
             Some(text) => text.as_deref() == Some(HIDDEN),
-            // The quarantine also hides the names of unknown columns, and the contract may have got one of them since.
+            // The quarantine also hides the names of unknown columns, and the contract may have got
+            // one of them since.
             None => cells.iter().any(|(name, _)| name.starts_with(HIDDEN)),
         };
         let hidden = |cells: &JsonRecord| {
@@ -368,12 +372,14 @@ impl<'a> QuarantineReplay<'a> {
                 .get(&(record.run_id.clone(), record.file.clone()))
                 .and_then(|file| file.get(&record.row));
             for field in hidden(&cells) {
-                // A sensitive value in the path stays hidden. Another directory could have a file with the same content.
+                // A sensitive value in the path stays hidden. Another directory could have a file
+                // with the same content.
                 let text =
                     original.map(|original| cell(original, contract, field).cloned().flatten());
                 let Some(text) = text.filter(|text| text.as_deref() != Some(HIDDEN)) else {
                     let why = format!(
-                        "has `{HIDDEN}` in `{field}`, and `{}` does not tell for sure what it was; write the value into its `record`",
+                        "has `{HIDDEN}` in `{field}`, and `{}` does not tell for sure what it \
+                         was; write the value into its `record`",
                         record.file
                     );
                     refused.push(SkippedRecord {
@@ -390,7 +396,8 @@ impl<'a> QuarantineReplay<'a> {
         Ok(attempts.into_iter().filter_map(complete).collect())
     }
 
-    /// The scenario with the records instead of a source. Other sources are only read for `@references`.
+    /// The scenario with the records instead of a source. Other sources are only read for
+    /// `@references`.
     fn pipeline_for(&self, replaced: NodeId, during: Option<&String>) -> Pipeline {
         let interval = during.and_then(|interval| interval.parse().ok());
         let mut pipeline = interval.map_or_else(
@@ -398,7 +405,8 @@ impl<'a> QuarantineReplay<'a> {
             |interval| self.pipeline.during(interval),
         );
 
-        // A quarantine that is overwritten would lose its other records, so the new reasons go to `.runi` instead.
+        // A quarantine that is overwritten would lose its other records, so the new reasons go to
+        // `.runi` instead.
         let quarantines = pipeline
             .sinks
             .iter()

@@ -55,7 +55,8 @@ pub(super) fn source_refusal(
                 "a later run can read the same records again, so `{}` would get them twice",
                 sink.name
             )),
-            // The table does not remember what was deleted, be it by a later run, by that of the record or by a replay.
+            // The table does not remember what was deleted, be it by a later run, by that of the
+            // record or by a replay.
             WriteMode::Replace {
                 delete: Some(_), ..
             }
@@ -79,7 +80,8 @@ pub(super) fn source_refusal(
     })
 }
 
-/// Why one record cannot be replayed, as a phrase that continues "the record …". `log` has the runs of the scenario.
+/// Why one record cannot be replayed, as a phrase that continues "the record …". `log` has the runs
+/// of the scenario.
 pub(super) fn record_refusal(
     pipeline: &Pipeline,
     source: NodeId,
@@ -102,7 +104,8 @@ pub(super) fn record_refusal(
     let appends = sinks.iter().any(|sink| sink.mode == WriteMode::Append);
     if appends && !has_missed_all(pipeline, &sinks, &record.stage) {
         return Some(format!(
-            "was quarantined at `{}`, so other sinks may have it already; add it to the table by hand",
+            "was quarantined at `{}`, so other sinks may have it already; add it to the table by \
+             hand",
             record.stage
         ));
     }
@@ -123,7 +126,8 @@ pub(super) fn record_refusal(
         .any(|digest| appends || !then.contains(&digest))
     {
         return Some(format!(
-            "may be in the outputs already, because a later run has read `{}` again; correct it there if not",
+            "may be in the outputs already, because a later run has read `{}` again; correct it \
+             there if not",
             record.file
         ));
     }
@@ -134,7 +138,8 @@ pub(super) fn record_refusal(
         .find(|sink| matches!(sink.mode, WriteMode::Replace { order: None, .. }))
         .filter(|_| is_old)?;
     Some(format!(
-        "could replace a newer row of `{}`; add `duplicates=keep_last, order=COLUMN` to the `@key` of its contract",
+        "could replace a newer row of `{}`; add `duplicates=keep_last, order=COLUMN` to the \
+         `@key` of its contract",
         unordered.name
     ))
 }

@@ -1,6 +1,7 @@
 //! The records in the quarantine of a scenario that have not reached its outputs.
 //!
-//! A replay removes nothing from the quarantine. Its run record lists what it has read, and is written by the same decision as its rows.
+//! A replay removes nothing from the quarantine. Its run record lists what it has read, and is
+//! written by the same decision as its rows.
 
 use super::input::{ADDRESS, json_fields};
 use crate::error::EngineError;
@@ -44,7 +45,8 @@ fn as_object<S: Serializer>(record: &JsonRecord, serializer: S) -> Result<S::Ok,
     serializer.collect_map(record.iter().map(|(name, text)| (name, text)))
 }
 
-/// Whether a run has decided to publish its outputs. The rows of any other run are read again by the next one.
+/// Whether a run has decided to publish its outputs. The rows of any other run are read again by
+/// the next one.
 pub(super) fn has_published(run: &RunRecord) -> bool {
     let is_late = run.error.as_ref().is_some_and(|error| {
         [INCOMPLETE_PUBLISH.id, OUTPUT_REFUSED.id].contains(&error.code.as_str())
@@ -146,7 +148,8 @@ pub(super) fn waiting(
     Ok(all)
 }
 
-/// The digest that the file of a record had in a run. There can be several, because the log hides sensitive parts of paths.
+/// The digest that the file of a record had in a run. There can be several, because the log hides
+/// sensitive parts of paths.
 pub(super) fn input_digests<'a>(run: &'a RunRecord, record: &PendingRecord) -> Vec<&'a String> {
     run.inputs
         .iter()
@@ -195,7 +198,8 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<PendingRecor
     Ok(found)
 }
 
-/// The cells of a record as they would be in a CSV file. Only a record that was JSON has the values of `json` fields instead of their texts.
+/// The cells of a record as they would be in a CSV file. Only a record that was JSON has the values
+/// of `json` fields instead of their texts.
 fn cells(record: &str, pipeline: &Pipeline, source: &str, file: &str) -> JsonRecord {
     let source = pipeline
         .sources()

@@ -1,7 +1,8 @@
-//! The limits of `@range` and `@length`. They are converted to the type of the column once, so that no value needs a cast.
+//! The limits of `@range` and `@length`. They are converted to the type of the column once, so that
+//! no value needs a cast.
 //!
-//! Arrow stores integers, decimals, dates, times and timestamps as integers, so their limits become a closed interval of integers. Floats
-//! have floats as limits, and NaN is outside of every range.
+//! Arrow stores integers, decimals, dates, times and timestamps as integers, so their limits become
+//! a closed interval of integers. Floats have floats as limits, and NaN is outside of every range.
 
 use crate::error::EngineError;
 use arrow::array::timezone::Tz;
@@ -57,7 +58,8 @@ impl ColumnBounds {
                 parse(&range.max, f64::INFINITY)?,
             );
 
-            // An exclusive limit becomes the next float inside the range. A missing limit remains infinite.
+            // An exclusive limit becomes the next float inside the range. A missing limit remains
+            // infinite.
             let (next_lo, next_hi) = (
                 range.exclusive && range.min.is_some(),
                 range.exclusive && range.max.is_some(),
@@ -69,7 +71,8 @@ impl ColumnBounds {
                 });
             }
 
-            // Limits have the type of the column, like the values: `0.1` is the float that is closest to 0.1.
+            // Limits have the type of the column, like the values: `0.1` is the float that is
+            // closest to 0.1.
             let (lo, hi) = (lo as f32, hi as f32);
             let (lo, hi) = (
                 if next_lo { lo.next_up() } else { lo },
@@ -203,7 +206,8 @@ fn unquoted(text: &str) -> &str {
         .unwrap_or(text)
 }
 
-/// Converts a literal to the unit of `ty`. Returns the value, rounded down to an integer, and whether it is exact.
+/// Converts a literal to the unit of `ty`. Returns the value, rounded down to an integer, and
+/// whether it is exact.
 fn parse_integer(text: &str, ty: &DataType) -> Option<(i128, bool)> {
     match ty {
         DataType::Decimal128(_, scale) => scaled_number(text, i32::from(*scale)),
@@ -234,8 +238,8 @@ fn divide(value: i128, unit: i128) -> Option<(i128, bool)> {
     Some((value.div_euclid(unit), value.rem_euclid(unit) == 0))
 }
 
-/// Parses a date or timestamp, and returns nanoseconds since 1970. If the text has no offset, it is in the time zone of the column, or in
-/// UTC if the column has none.
+/// Parses a date or timestamp, and returns nanoseconds since 1970. If the text has no offset, it is
+/// in the time zone of the column, or in UTC if the column has none.
 fn parse_instant(text: &str, zone: Option<&str>) -> Option<i128> {
     let at = match zone {
         Some(zone) => string_to_datetime(&zone.parse::<Tz>().ok()?, text)

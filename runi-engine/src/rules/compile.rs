@@ -51,11 +51,14 @@ pub struct ContractRules {
 impl ContractRules {
     /// Compiles all rules of a contract. `predicates` compiles the SQL of a `@rule`.
     ///
-    /// The rules of a field are next to each other, in the order `type, required, enum, range, length, matches, format, unique`. Keys,
-    /// references and `@rule`s follow after all fields, each in the order of the contract. `@key` makes its columns required.
+    /// The rules of a field are next to each other, in the order
+    /// `type, required, enum, range, length, matches, format, unique`. Keys, references and
+    /// `@rule`s follow after all fields, each in the order of the contract. `@key` makes its
+    /// columns required.
     ///
     /// # Errors
-    /// When a field is not in the schema, a limit is invalid for its type, a pattern or format is invalid, or `predicates` fails.
+    /// When a field is not in the schema, a limit is invalid for its type, a pattern or format is
+    /// invalid, or `predicates` fails.
     pub fn compile(
         contract: &Contract,
         schema: &SchemaRef,
@@ -313,7 +316,8 @@ fn length_title(name: &str, range: &ValueRange) -> String {
     }
 }
 
-/// Returns the minimum and maximum length, both inclusive. If no length is allowed, the minimum is greater than the maximum.
+/// Returns the minimum and maximum length, both inclusive. If no length is allowed, the minimum is
+/// greater than the maximum.
 fn length(range: &ValueRange) -> Result<(usize, usize), EngineError> {
     let ColumnBounds::Whole { lo, hi } = ColumnBounds::parse(range, &DataType::Int64)? else {
         return Ok((0, usize::MAX));

@@ -87,7 +87,8 @@ fn any(
     Ok(found)
 }
 
-/// The position of the first item, and the number of items. A part of a batch still has the items of all rows.
+/// The position of the first item, and the number of items. A part of a batch still has the items
+/// of all rows.
 fn used(offsets: &OffsetBuffer<i32>) -> (usize, usize) {
     let (start, end) = (
         offsets.first().copied().unwrap_or(0),

@@ -17,10 +17,11 @@ use rustc_hash::FxHashMap;
 type UnparsedCells<'a> = FxHashMap<usize, &'a BooleanBuffer>;
 
 impl ContractRules {
-    /// Returns the rules that each row violates. `failures` are the cells that could not be parsed: they violate `type`, but not also
-    /// `required`.
+    /// Returns the rules that each row violates. `failures` are the cells that could not be parsed:
+    /// they violate `type`, but not also `required`.
     ///
-    /// The bits of keys and references are not set. A row violates a `@rule` if the rule cannot be evaluated for this row.
+    /// The bits of keys and references are not set. A row violates a `@rule` if the rule cannot be
+    /// evaluated for this row.
     ///
     /// # Errors
     /// When the batch has another schema, or a `@rule` fails even for an empty batch.
@@ -90,8 +91,8 @@ fn violations(
     Ok(Some(rows))
 }
 
-/// The rows for which a condition is false or cannot be evaluated. To find the latter, a batch that fails is divided in half until single
-/// rows remain.
+/// The rows for which a condition is false or cannot be evaluated. To find the latter, a batch that
+/// fails is divided in half until single rows remain.
 fn condition_violations(
     condition: &CompiledExpr,
     batch: &RecordBatch,

@@ -9,8 +9,9 @@ use rustc_hash::FxHashSet;
 const SHOWN: usize = 80;
 
 impl ContractRules {
-    /// Explains in one line why a row violates a rule, with the values of the rule's columns (at most 80 characters each). The explanation
-    /// never contains values of `sensitive` columns, or values that a `@rule` reads.
+    /// Explains in one line why a row violates a rule, with the values of the rule's columns (at
+    /// most 80 characters each). The explanation never contains values of `sensitive` columns, or
+    /// values that a `@rule` reads.
     #[must_use]
     pub fn explain(
         &self,

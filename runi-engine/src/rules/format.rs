@@ -99,7 +99,8 @@ fn hostname(text: &str) -> bool {
     text.len() <= 253 && labels(text.as_bytes()).is_some()
 }
 
-/// The number of labels in a valid host name. RFC 1123: they have letters, digits and inner hyphens, and at most 63 bytes each.
+/// The number of labels in a valid host name. RFC 1123: they have letters, digits and inner
+/// hyphens, and at most 63 bytes each.
 fn labels(mut name: &[u8]) -> Option<usize> {
     let mut count = 0;
     loop {
@@ -130,7 +131,8 @@ fn uuid(text: &str) -> bool {
     dashes && digits == 32
 }
 
-/// RFC 3986: a scheme, followed by characters that are allowed in a URI. After `%`, there must be two hex digits.
+/// RFC 3986: a scheme, followed by characters that are allowed in a URI. After `%`, there must be
+/// two hex digits.
 fn uri(text: &str) -> bool {
     let Some((scheme, rest)) = text.split_once(':') else {
         return false;

@@ -8,7 +8,8 @@ use arrow::datatypes::{DataType, TimeUnit};
 use chrono::{DateTime, Utc};
 use runi_model::scalar::Duration;
 
-/// The newest value so far, in milliseconds. Timestamps without a time zone are in UTC, and dates mean midnight in UTC.
+/// The newest value so far, in milliseconds. Timestamps without a time zone are in UTC, and dates
+/// mean midnight in UTC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewestTimestamp {
     column: String,
@@ -56,7 +57,8 @@ impl NewestTimestamp {
             .column_by_name(&self.column)
             .ok_or_else(|| wrong(format!("the batch has no column `{}`", self.column)))?;
 
-        // With or without a time zone, the stored number is relative to 1970 in UTC. So only the unit must be converted.
+        // With or without a time zone, the stored number is relative to 1970 in UTC. So only the
+        // unit must be converted.
         let zone = match column.data_type() {
             DataType::Timestamp(_, zone) => zone.clone(),
             DataType::Date32 | DataType::Date64 => None,

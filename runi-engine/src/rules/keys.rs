@@ -1,11 +1,13 @@
 //! `@key` and `@unique`: no two rows of a source have the same values in these columns.
 //!
-//! A [`KeyCollector`] collects the identity and the position of every row, in limited memory. [`KeyCollector::finish`] keeps only the
-//! identities that occur more than once. [`DuplicateKeys::mark`] then finds their rows in a second pass over the batches. Rows with a null in
-//! the key pass, but a `@key` makes its columns `required`, which is a separate rule.
+//! A [`KeyCollector`] collects the identity and the position of every row, in limited memory.
+//! [`KeyCollector::finish`] keeps only the identities that occur more than once.
+//! [`DuplicateKeys::mark`] then finds their rows in a second pass over the batches. Rows with a
+//! null in the key pass, but a `@key` makes its columns `required`, which is a separate rule.
 //!
-//! Identities are exact for keys of at most 16 bytes (integers, dates, decimals, timestamps). Other keys have 128 bits of a BLAKE3 hash:
-//! among 10⁹ different keys, the probability of a collision is 1.5 · 10⁻²¹.
+//! Identities are exact for keys of at most 16 bytes (integers, dates, decimals, timestamps). Other
+//! keys have 128 bits of a BLAKE3 hash: among 10⁹ different keys, the probability of a collision is
+//! 1.5 · 10⁻²¹.
 
 use super::verdicts::RuleVerdicts;
 use crate::error::EngineError;
@@ -58,7 +60,8 @@ impl BatchPosition {
     }
 }
 
-/// The number of partitions whose duplicates are searched at the same time. Each of them is in memory.
+/// The number of partitions whose duplicates are searched at the same time. Each of them is in
+/// memory.
 const AT_ONCE: usize = 4;
 
 /// Collects the keys of a source. Several threads can add them.
@@ -84,8 +87,8 @@ struct KeyColumns {
 }
 
 impl KeyCollector {
-    /// Creates a collector for batches of `schema`. It needs at most 48 MiB of memory, and writes further keys to an unnamed temporary file
-    /// in `dir`.
+    /// Creates a collector for batches of `schema`. It needs at most 48 MiB of memory, and writes
+    /// further keys to an unnamed temporary file in `dir`.
     ///
     /// # Errors
     /// When a column is not in the schema, or its type cannot be compared.
@@ -130,7 +133,8 @@ impl KeyCollector {
         })
     }
 
-    /// Whether an invalid row does not count: of several rows with the same key, `keep_first` keeps the first valid one.
+    /// Whether an invalid row does not count: of several rows with the same key, `keep_first` keeps
+    /// the first valid one.
     #[must_use]
     pub fn ignores_invalid(&self) -> bool {
         self.policy != Policy::RejectAll
@@ -170,7 +174,8 @@ impl KeyCollector {
         Ok(lock(&self.partitions).add(&entries)?)
     }
 
-    /// Finds the keys that occur more than once, and removes all keys. The memory of the result is proportional to their number.
+    /// Finds the keys that occur more than once, and removes all keys. The memory of the result is
+    /// proportional to their number.
     ///
     /// # Errors
     /// When a temporary file cannot be read.
@@ -250,8 +255,8 @@ impl DuplicateKeys {
         self.found.is_empty()
     }
 
-    /// Sets `bit` for rows with a duplicate key: with `reject_all` for all of them, otherwise for all except the one that is kept.
-    /// `at` must be the same position as in [`KeyCollector::add`].
+    /// Sets `bit` for rows with a duplicate key: with `reject_all` for all of them, otherwise for
+    /// all except the one that is kept. `at` must be the same position as in [`KeyCollector::add`].
     ///
     /// # Errors
     /// When the batch lacks a column of the key.

@@ -1,7 +1,8 @@
 //! Contract rules, compiled to one bit per rule and row.
 //!
-//! [`ContractRules`] checks all rules that need only one row: types, required values, ranges, lengths, patterns, formats, enumerations and
-//! `@rule` expressions. [`keys`] and [`references`] check rules that need several rows, and set their bits in the same [`RuleVerdicts`] later.
+//! [`ContractRules`] checks all rules that need only one row: types, required values, ranges,
+//! lengths, patterns, formats, enumerations and `@rule` expressions. [`keys`] and [`references`]
+//! check rules that need several rows, and set their bits in the same [`RuleVerdicts`] later.
 //! [`freshness`] checks the age of a source.
 //!
 //! Null passes every rule except `required`.
@@ -34,7 +35,8 @@ use runi_sql::CompiledExpr;
 /// A rule of a contract. It has one bit in [`RuleVerdicts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleInfo {
-    /// The kind: `type`, `required`, `enum`, `range`, `length`, `matches`, `format`, `unique`, `key`, `references` or `rule`.
+    /// The kind: `type`, `required`, `enum`, `range`, `length`, `matches`, `format`, `unique`,
+    /// `key`, `references` or `rule`.
     pub id: &'static str,
     /// A sentence that is true for valid rows: "price is more than 0".
     pub title: String,
@@ -46,7 +48,8 @@ pub struct RuleInfo {
 }
 
 impl RuleInfo {
-    /// The name of the rule in row counts and in the quarantine: `range:price`, `key:a,b`, `rule:settles after it trades`.
+    /// The name of the rule in row counts and in the quarantine: `range:price`, `key:a,b`,
+    /// `rule:settles after it trades`.
     #[must_use]
     pub fn name(&self) -> String {
         if self.columns.is_empty() {

@@ -1,7 +1,8 @@
 //! `@matches`: the whole value must match a pattern.
 //!
-//! Most patterns in contracts are sequences of character classes, such as `[A-Z]{2}\d{4}`. They are matched directly, which is faster than
-//! an automaton. `regex` matches all other patterns, and values that are not ASCII.
+//! Most patterns in contracts are sequences of character classes, such as `[A-Z]{2}\d{4}`. They are
+//! matched directly, which is faster than an automaton. `regex` matches all other patterns, and
+//! values that are not ASCII.
 
 use regex::Regex;
 use regex_syntax::hir::{Class, Hir, HirKind};
@@ -10,7 +11,8 @@ use std::sync::OnceLock;
 #[derive(Debug)]
 pub(crate) struct RulePattern {
     source: String,
-    /// Compiled for the first value that needs it, because this takes long for a large pattern. `None` only if it were invalid.
+    /// Compiled for the first value that needs it, because this takes long for a large pattern.
+    /// `None` only if it were invalid.
     regex: OnceLock<Option<Regex>>,
     runs: Option<Vec<ByteClassRun>>,
 }
@@ -61,7 +63,8 @@ impl RulePattern {
     }
 }
 
-/// Matches greedily, without backtracking. [`runs`] only returns patterns for which this is correct.
+/// Matches greedily, without backtracking. [`runs`] only returns patterns for which this is
+/// correct.
 fn match_runs(runs: &[ByteClassRun], mut text: &[u8]) -> bool {
     for run in runs {
         let length = text
@@ -77,12 +80,14 @@ fn match_runs(runs: &[ByteClassRun], mut text: &[u8]) -> bool {
     text.is_empty()
 }
 
-/// Converts a pattern to runs of ASCII classes. `None` if it is not that simple, or if greedy matching would be wrong.
+/// Converts a pattern to runs of ASCII classes. `None` if it is not that simple, or if greedy
+/// matching would be wrong.
 fn runs(hir: &Hir) -> Option<Vec<ByteClassRun>> {
     let mut out = Vec::new();
     flatten(hir, &mut out)?;
-    // A run of variable length must not consume characters that a later run needs. So it must have no characters in common with the
-    // following runs, up to the next one that must match at least once.
+    // A run of variable length must not consume characters that a later run needs. So it must have
+    // no characters in common with the following runs, up to the next one that must match at least
+    // once.
     for (index, run) in out.iter().enumerate() {
         if run.min == run.max {
             continue;
@@ -142,7 +147,8 @@ fn flatten(hir: &Hir, out: &mut Vec<ByteClassRun>) -> Option<()> {
     Some(())
 }
 
-/// The ASCII part of a class. The rest does not matter, because [`match_runs`] is only used for ASCII values.
+/// The ASCII part of a class. The rest does not matter, because [`match_runs`] is only used for
+/// ASCII values.
 fn ascii(class: &Class) -> ByteSet {
     let mut set = 0_u128;
     let mut add = |low: u32, high: u32| {

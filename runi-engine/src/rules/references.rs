@@ -1,10 +1,12 @@
 //! `@references`: every value must exist in a valid row of another source, or of the same source.
 //!
-//! A [`ReferenceSet`] contains a 128-bit identity for each distinct value of another source (see [`super::keys`] for the probability of a
-//! collision). It is kept in memory, because referenced data is usually small.
+//! A [`ReferenceSet`] contains a 128-bit identity for each distinct value of another source (see
+//! [`super::keys`] for the probability of a collision). It is kept in memory, because referenced
+//! data is usually small.
 //!
-//! If a source refers to itself, a row with a missing reference is not valid, so rows that refer to it become invalid too.
-//! [`mark_self_references`] finds the largest set of rows in which every reference exists.
+//! If a source refers to itself, a row with a missing reference is not valid, so rows that refer to
+//! it become invalid too. [`mark_self_references`] finds the largest set of rows in which every
+//! reference exists.
 
 use super::column_at;
 use super::verdicts::{RuleMask, RuleVerdicts};
@@ -59,8 +61,8 @@ impl ReferenceSet {
         self.values.is_empty()
     }
 
-    /// Sets `bit` for rows whose value in `column` is not in the set. Null passes. A value that does not fit the type of the referenced
-    /// column does not pass.
+    /// Sets `bit` for rows whose value in `column` is not in the set. Null passes. A value that
+    /// does not fit the type of the referenced column does not pass.
     ///
     /// # Errors
     /// When the batch lacks this column, or its type cannot be compared.
@@ -113,8 +115,9 @@ struct ReferenceLinks {
     impossible: Vec<usize>,
 }
 
-/// Marks every row whose reference does not exist in a valid row. `batches` contains all rows of the source, with all other rules that they
-/// violate. `invalidating` contains the rules that make a row invalid. Null passes.
+/// Marks every row whose reference does not exist in a valid row. `batches` contains all rows of
+/// the source, with all other rules that they violate. `invalidating` contains the rules that make
+/// a row invalid. Null passes.
 ///
 /// Each row becomes invalid at most once, so long chains of references do not take more time.
 ///

@@ -59,8 +59,8 @@ fn failing_strings<'a>(
     BooleanBuffer::collect_bool(array.len(), |row| !passes(array.value(row)))
 }
 
-/// A view contains values of up to 12 bytes completely, so it can be the key of a small cache. Codes and names often repeat, and a cache
-/// hit is faster than any check.
+/// A view contains values of up to 12 bytes completely, so it can be the key of a small cache.
+/// Codes and names often repeat, and a cache hit is faster than any check.
 fn failing_views(array: &StringViewArray, passes: impl Fn(&str) -> bool) -> BooleanBuffer {
     const SLOTS: usize = 256;
     const INLINE: u32 = 12;

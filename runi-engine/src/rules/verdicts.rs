@@ -2,7 +2,8 @@
 
 use arrow::buffer::BooleanBuffer;
 
-/// The rules that each row of a batch violates. The bits of a row are next to each other, so that valid rows can be found fast.
+/// The rules that each row of a batch violates. The bits of a row are next to each other, so that
+/// valid rows can be found fast.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleVerdicts {
     rules: usize,
@@ -162,7 +163,8 @@ impl RuleVerdicts {
     }
 }
 
-/// At least one word, even without rules, so that `chunks_exact` and the row arithmetic need no special case.
+/// At least one word, even without rules, so that `chunks_exact` and the row arithmetic need no
+/// special case.
 fn words_for(rules: usize) -> usize {
     rules.div_ceil(64).max(1)
 }

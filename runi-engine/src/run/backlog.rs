@@ -1,8 +1,9 @@
 //! Limits the memory of rows that wait for an output.
 //!
-//! Workers complete the pieces of a source in any order, but its outputs need them in the order of the source. If one piece takes long, the
-//! rows of all later pieces have to wait. When these need too much memory, only the worker with the oldest piece continues. It waits only for
-//! the outputs to write its own rows, and never for other workers, so they can always continue later.
+//! Workers complete the pieces of a source in any order, but its outputs need them in the order of
+//! the source. If one piece takes long, the rows of all later pieces have to wait. When these need
+//! too much memory, only the worker with the oldest piece continues. It waits only for the outputs
+//! to write its own rows, and never for other workers, so they can always continue later.
 
 use arrow::array::RecordBatch;
 use arrow::buffer::Buffer;

@@ -339,7 +339,8 @@ impl ExecutorBuilder<'_> {
             .schemas
             .get(&rows.input)
             .ok_or_else(|| missing("an input"))?;
-        // If an action fails, the input row is quarantined. It may contain sensitive columns that the step drops or renames.
+        // If an action fails, the input row is quarantined. It may contain sensitive columns that
+        // the step drops or renames.
         let mut sensitive = node.sensitive.clone();
         sensitive.extend(
             self.pipeline
@@ -515,7 +516,8 @@ impl ExecutorBuilder<'_> {
         );
         let mut find_references =
             |contract: &str, column: &str| -> Option<(SharedSet, ReferenceAvailability)> {
-                // If no source has the contract, the reference is not checked. The compiler has already warned about this.
+                // If no source has the contract, the reference is not checked. The compiler has
+                // already warned about this.
                 let source = source_with_contract(pipeline, contract)?;
                 let tree = *layout.tree_of.get(source.index())?;
                 let available = match layout.tree_of.get(at.index()) == Some(&tree) {
@@ -541,7 +543,8 @@ impl ExecutorBuilder<'_> {
         Ok(BufferedContract::new(stage))
     }
 
-    /// Whether `node` is a source that has already checked all of its rows against the contract with this hash.
+    /// Whether `node` is a source that has already checked all of its rows against the contract
+    /// with this hash.
     fn has_checked(&self, node: NodeId, hash: &str) -> bool {
         let kind = self.pipeline.nodes.get(node.index()).map(|node| &node.kind);
         matches!(kind, Some(NodeKind::Source(source)) if source.contract.as_ref().is_some_and(|binding| binding.hash == hash))
@@ -574,7 +577,8 @@ impl ExecutorBuilder<'_> {
         let name = format!("sink:{}", sink.name);
         let contract = match &sink.contract {
             None => None,
-            // The source has the same contract and the rows are unchanged, so they do not need another check.
+            // The source has the same contract and the rows are unchanged, so they do not need
+            // another check.
             Some(binding) if self.has_checked(sink.input, &binding.hash) => None,
             Some(binding) => Some(self.contract(
                 sink.input,
@@ -686,8 +690,8 @@ fn conditions_step(
 
 /// Decides for each feed whether it streams rows or spools them to a file.
 ///
-/// A feed can only stream if it is the only one of its tree, has a single reader, and no other tree waits for its tree. Otherwise, the
-/// trees could wait for each other in a cycle.
+/// A feed can only stream if it is the only one of its tree, has a single reader, and no other tree
+/// waits for its tree. Otherwise, the trees could wait for each other in a cycle.
 fn choose_feeds(
     compiled: &CompiledPipeline,
     context: &RunContext,

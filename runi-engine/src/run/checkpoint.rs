@@ -1,8 +1,10 @@
 //! The checkpoint of a scenario with `since=`: what it has read so far.
 //!
-//! Each table of the scenario stores the checkpoint in the same commit as the rows, so any machine can go on from there. If a machine is lost
-//! between the commits of two tables, one of them is a batch ahead. The next run then starts before this batch, and replaces it.
-//! A table also lacks a batch if it is new or restored, and the input may have changed since. So a run only replaces what it has read again.
+//! Each table of the scenario stores the checkpoint in the same commit as the rows, so any machine
+//! can go on from there. If a machine is lost between the commits of two tables, one of them is a
+//! batch ahead. The next run then starts before this batch, and replaces it. A table also lacks a
+//! batch if it is new or restored, and the input may have changed since. So a run only replaces
+//! what it has read again.
 
 use super::RunOptions;
 use super::identity::{place, writer_id};
@@ -125,8 +127,8 @@ struct AheadTable {
 pub(super) type CheckpointedSink<'a> = (&'a SinkNode, RunCheckpoint);
 
 impl ResumePoint {
-    /// Asks the tables of the scenario. `None` if its sources always read everything. With `repeats`, the run can repeat a batch that only some
-    /// tables have.
+    /// Asks the tables of the scenario. `None` if its sources always read everything. With
+    /// `repeats`, the run can repeat a batch that only some tables have.
     ///
     /// # Errors
     /// When a table cannot be read, or no run can bring all tables to the same checkpoint.
@@ -151,7 +153,8 @@ impl ResumePoint {
             .map(|sink| Ok((sink, stored(pipeline, sink, options)?)))
             .collect::<Result<Vec<CheckpointedSink<'_>>, EngineError>>()?;
 
-        // What a table held before its last batch is gone, so a scenario that reads it cannot go back.
+        // What a table held before its last batch is gone, so a scenario that reads it cannot go
+        // back.
         let can_go_back = repeats && !pipeline.sources().any(|(_, source)| source.previous);
         let accepts_gaps = options.stream.accepts_gaps;
         let (id, found) = agree(&mut tables, can_go_back, accepts_gaps)?;
@@ -213,7 +216,8 @@ impl ResumePoint {
         }))
     }
 
-    /// The value of `since=COLUMN` at which the run starts, and that of the batch which it replaces.
+    /// The value of `since=COLUMN` at which the run starts, and that of the batch which it
+    /// replaces.
     pub(super) fn positions(&self, name: &str) -> [Option<String>; 2] {
         [
             Some(&self.read.read),
@@ -232,7 +236,8 @@ impl ResumePoint {
         self.id != NO_CHECKPOINT
     }
 
-    /// How the checkpoint changes with a successful run that has `started` then. `has_rows` is whether any of its sinks has got a row.
+    /// How the checkpoint changes with a successful run that has `started` then. `has_rows` is
+    /// whether any of its sinks has got a row.
     ///
     /// # Errors
     /// When the run would replace a batch, but has not read all of its inputs again.
@@ -265,7 +270,8 @@ impl ResumePoint {
             .find_map(|ahead| Some((ahead, self.missing(ahead, &added, &searched, counts)?)))
         {
             let what = format!(
-                "{missing} are gone, but they belong to a batch that `{}` has and other tables lack",
+                "{missing} are gone, but they belong to a batch that `{}` has and other tables \
+                 lack",
                 ahead.sink
             );
             let source_name = pipeline
@@ -285,8 +291,9 @@ impl ResumePoint {
             .find(|input| self.is_other_table(pipeline, input))
         {
             let message = format!(
-                "is a different table from the one that earlier runs read, so their checkpoint would skip its older rows; delete the tables of the scenario to \
-                 reload them, or continue from this checkpoint: `runi run {slug} --accept-gaps`"
+                "is a different table from the one that earlier runs read, so their checkpoint \
+                 would skip its older rows; delete the tables of the scenario to reload them, or \
+                 continue from this checkpoint: `runi run {slug} --accept-gaps`"
             );
             return Err(EngineError::Storage(StorageError::BadInput {
                 source_name: input.name.clone(),
@@ -382,8 +389,8 @@ impl ResumePoint {
         Some(format!("rows with `{name}` up to {value}"))
     }
 
-    /// Whether `since=COLUMN` has got its checkpoint from a table with another path. A database may move to another server, and machines may
-    /// know its server by different names.
+    /// Whether `since=COLUMN` has got its checkpoint from a table with another path. A database may
+    /// move to another server, and machines may know its server by different names.
     fn is_other_table(&self, pipeline: &Pipeline, input: &FileRecord) -> bool {
         let Some(SourceNode {
             since: Some(since),
@@ -464,14 +471,16 @@ fn source<'a>(pipeline: &'a Pipeline, name: &str) -> Option<&'a SourceNode> {
         .map(|(_, source)| source)
 }
 
-/// Finds the checkpoint from which all tables can go on, and the ID that each of them has. Leaves out the tables that do not count.
-/// If the tables have no common checkpoint and `accepts_gaps` is set, it returns that of the table with the most batches.
+/// Finds the checkpoint from which all tables can go on, and the ID that each of them has. Leaves
+/// out the tables that do not count. If the tables have no common checkpoint and `accepts_gaps` is
+/// set, it returns that of the table with the most batches.
 pub(super) fn agree(
     tables: &mut Vec<CheckpointedSink<'_>>,
     can_go_back: bool,
     accepts_gaps: bool,
 ) -> Result<(i64, BTreeMap<String, i64>), EngineError> {
-    // A quarantine may have been added later, deleted, or left as it was by a restore. Then it just gets the rows from now on.
+    // A quarantine may have been added later, deleted, or left as it was by a restore. Then it just
+    // gets the rows from now on.
     if common(tables, can_go_back).is_none()
         && tables
             .iter()
@@ -546,7 +555,10 @@ pub(super) fn stored(
         return Ok(RunCheckpoint::default());
     };
     RunCheckpoint::decode(&bytes).map_err(|error| {
-        let why = format!("the checkpoint in its table cannot be read: {error}; delete the tables of the scenario for a full refresh");
+        let why = format!(
+            "the checkpoint in its table cannot be read: {error}; delete the \
+             tables of the scenario for a full refresh"
+        );
         EngineError::sink(&sink.name, why)
     })
 }
@@ -596,8 +608,10 @@ fn differing(tables: &[CheckpointedSink<'_>]) -> EngineError {
         "has other batches"
     };
     let why = format!(
-        "its table {state}, but earlier runs have read rows for `{}` that would be left out; restore the tables to the same run, or delete them \
-         for a full refresh. If no table has `mode=append`, `--rerun` reads everything without that. `--accept-gaps` continues without these rows",
+        "its table {state}, but earlier runs have read rows for `{}` that would be left out; \
+         restore the tables to the same run, or delete them for a full refresh. If no table has \
+         `mode=append`, `--rerun` reads everything without that. `--accept-gaps` continues \
+         without these rows",
         ahead.name
     );
     EngineError::sink(&behind.name, why)

@@ -25,7 +25,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 /// The values of a referenced column. They are set when its source is read completely.
 pub(crate) type SharedSet = Arc<OnceLock<ReferenceSet>>;
 
-/// Finds the values of a column of a contract, and when they are available. `None` if the reference is not checked.
+/// Finds the values of a column of a contract, and when they are available. `None` if the reference
+/// is not checked.
 pub(crate) type FindReferences<'s> =
     dyn FnMut(&str, &str) -> Option<(SharedSet, ReferenceAvailability)> + 's;
 
@@ -75,7 +76,8 @@ pub(crate) enum ReferenceAvailability {
     Before,
     /// After the last row of the source of this tree. The rows wait until then.
     After,
-    /// After the last row of this source, because the source refers to itself. So the validity of a row depends on other rows.
+    /// After the last row of this source, because the source refers to itself. So the validity of a
+    /// row depends on other rows.
     SelfReference,
 }
 
@@ -181,8 +183,8 @@ impl ContractStage {
         !self.keys.is_empty()
     }
 
-    /// Whether waiting rows can be spooled to a file, which loses their origin. Rows of a source need their origin for the quarantine, and
-    /// the size of the file limits their memory.
+    /// Whether waiting rows can be spooled to a file, which loses their origin. Rows of a source
+    /// need their origin for the quarantine, and the size of the file limits their memory.
     pub(crate) fn may_spool(&self) -> bool {
         self.kind != StageKind::Source
     }
@@ -221,7 +223,8 @@ impl ContractStage {
         Ok(())
     }
 
-    /// Marks rows whose reference to the same source leads to no valid row. Call it with all rows, after all other rules.
+    /// Marks rows whose reference to the same source leads to no valid row. Call it with all rows,
+    /// after all other rules.
     pub(crate) fn mark_self_references(
         &self,
         rows: &mut [(&RecordBatch, &mut RuleVerdicts)],
@@ -238,7 +241,8 @@ impl ContractStage {
         self.keys.iter().any(|key| key.collector.ignores_invalid())
     }
 
-    /// Collects the keys of the rows, to find duplicates later. Without `verdicts`, all rows count as valid.
+    /// Collects the keys of the rows, to find duplicates later. Without `verdicts`, all rows count
+    /// as valid.
     pub(crate) fn collect_keys(
         &self,
         rows: &RowBatch,
@@ -301,7 +305,8 @@ impl ContractStage {
         else {
             return self.split_all(rows, verdicts, output);
         };
-        // An invalid old version was quarantined when it was new, or its new version has the same key and replaces it.
+        // An invalid old version was quarantined when it was new, or its new version has the same
+        // key and replaces it.
         let keep = !&(old.values() & &verdicts.rows_with(&self.invalidating));
         self.meter.add_outdated(rows.len() - keep.count_set_bits());
         let rows = rows
@@ -417,7 +422,8 @@ impl ContractStage {
         EngineError::RuleFailed {
             stage: self.meter.name().to_owned(),
             message: format!(
-                "a row violates \"{title}\" of contract `{contract}`, which has the policy `fail`{position}"
+                "a row violates \"{title}\" of contract `{contract}`, which has the policy \
+                 `fail`{position}"
             ),
         }
     }

@@ -81,7 +81,8 @@ impl Executor {
         Ok(())
     }
 
-    /// Continues with the rows that had to wait for all others. A separate thread checks them, and their outputs are sent while it runs.
+    /// Continues with the rows that had to wait for all others. A separate thread checks them, and
+    /// their outputs are sent while it runs.
     pub(super) async fn flush(self: &Arc<Self>, tree: usize) -> Result<(), EngineError> {
         let has_barrier = self.trees.get(tree).is_some_and(StageTree::has_barrier);
         if !has_barrier || self.context.check()? {

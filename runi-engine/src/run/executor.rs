@@ -1,4 +1,5 @@
-//! Runs the trees: workers read and decode rows, push them through a tree, and send the outputs to sinks and feeds.
+//! Runs the trees: workers read and decode rows, push them through a tree, and send the outputs to
+//! sinks and feeds.
 
 use super::backlog::SourceBacklog;
 use super::build::{CompiledPipeline, ReferenceSets};
@@ -136,7 +137,8 @@ impl Executor {
         for (tree, input) in inputs.into_iter().enumerate() {
             let (executor, span) = (Arc::clone(self), self.span(tree));
             let work = async move {
-                // Even after a panic, the other trees must be notified that this one has ended. Otherwise, they would wait forever.
+                // Even after a panic, the other trees must be notified that this one has ended.
+                // Otherwise, they would wait forever.
                 let result = AssertUnwindSafe(executor.run_tree(tree, input))
                     .catch_unwind()
                     .await
@@ -172,7 +174,8 @@ impl Executor {
         std::mem::take(&mut *lock(&self.late_drift))
     }
 
-    /// Closes the outputs and feeds of a tree after success or failure, and notifies the trees that wait for it.
+    /// Closes the outputs and feeds of a tree after success or failure, and notifies the trees that
+    /// wait for it.
     fn end(&self, tree: usize, mut result: Result<(), EngineError>) -> Result<(), EngineError> {
         for (slot, owner) in self.slot_tree.iter().enumerate() {
             if *owner == tree
@@ -259,7 +262,8 @@ impl Executor {
         let root = self.root(tree)?;
         let reader: Arc<dyn SourceReader> = reader.into();
         let result = self.read_all(tree, root, Arc::clone(&reader)).await;
-        // An error may mean that the file is being replaced. `check_unchanged` then returns a better one.
+        // An error may mean that the file is being replaced. `check_unchanged` then returns a
+        // better one.
         if result
             .as_ref()
             .is_err_and(|error| !matches!(error, EngineError::Interrupted))
@@ -306,7 +310,8 @@ impl Executor {
         Ok(reader)
     }
 
-    /// Makes the referenced values of `tree` available to other contracts. Call it when all rows have left its source.
+    /// Makes the referenced values of `tree` available to other contracts. Call it when all rows
+    /// have left its source.
     pub(super) fn publish_references(&self, tree: usize) {
         for ((owner, column), (set, root)) in &self.reference_sets {
             let open = *owner == tree && set.get().is_none();

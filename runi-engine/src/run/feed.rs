@@ -1,8 +1,9 @@
 //! Feeds send the rows of a view to `select`s.
 //!
-//! If a view is read once, its rows stream through a bounded channel, which limits the memory. If it is read more than once, its rows are
-//! spooled: written to a temporary file, which can be read several times. With channels, a join of two views from the same producer
-//! could deadlock. See `docs/adr/0002-own-row-pipeline.md`.
+//! If a view is read once, its rows stream through a bounded channel, which limits the memory. If
+//! it is read more than once, its rows are spooled: written to a temporary file, which can be read
+//! several times. With channels, a join of two views from the same producer could deadlock. See
+//! `docs/adr/0002-own-row-pipeline.md`.
 
 use super::spool::FinishedSpool;
 use arrow::array::RecordBatch;
@@ -225,7 +226,8 @@ impl ExecutionPlan for FeedExec {
         let projection = self.projection.clone();
         let rows = context.session_config().batch_size();
 
-        // Operators that collect rows need memory for whole batches, so long rows come in small ones.
+        // Operators that collect rows need memory for whole batches, so long rows come in small
+        // ones.
         let project = move |batch: DfResult<RecordBatch>| {
             let batch = batch.and_then(|batch| match &projection {
                 Some(columns) => Ok(batch.project(columns)?),

@@ -110,7 +110,8 @@ impl FeedWriter {
         matches!(self.input.get(), Some(FeedInput::Spool(_)))
     }
 
-    /// Sends batches to the readers. It is not an error if a reader stops early because of a `limit`.
+    /// Sends batches to the readers. It is not an error if a reader stops early because of a
+    /// `limit`.
     pub(crate) async fn send(
         &self,
         partition: usize,
@@ -159,8 +160,8 @@ impl FeedWriter {
             .map_or(0, |bytes| bytes.unwrap_or(0))
     }
 
-    /// Call it when the `select` that reads a stream has ended. With a `limit`, it may end before it has opened all partitions, and the
-    /// producer would wait forever for the others.
+    /// Call it when the `select` that reads a stream has ended. With a `limit`, it may end before
+    /// it has opened all partitions, and the producer would wait forever for the others.
     pub(crate) fn stop_reading(&self) {
         if let Some(FeedInput::Channels(receivers)) = self.input.get() {
             for receiver in receivers {

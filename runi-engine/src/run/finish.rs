@@ -135,7 +135,8 @@ pub(crate) fn finish(
             .map(|(id, drift)| drift_record(pipeline, *id, drift)),
     );
 
-    // If a writer fails, the workers also fail, but only the error of the writer contains the reason.
+    // If a writer fails, the workers also fail, but only the error of the writer contains the
+    // reason.
     let (staged, quarantined) = match (result, staged, quarantined) {
         (Err(EngineError::Interrupted), _, _) => return Err(EngineError::Interrupted),
         (_, Err(error), _) | (_, _, Err(error)) => return Err(error),
@@ -208,7 +209,8 @@ pub(crate) fn finish(
     )
 }
 
-/// The quarantines of a failed run that explain something. An empty one would only replace that of an earlier run.
+/// The quarantines of a failed run that explain something. An empty one would only replace that of
+/// an earlier run.
 fn with_rows(quarantined: Vec<(String, BoxedStagedOutput)>) -> Vec<(String, BoxedStagedOutput)> {
     quarantined
         .into_iter()
@@ -216,7 +218,8 @@ fn with_rows(quarantined: Vec<(String, BoxedStagedOutput)>) -> Vec<(String, Boxe
         .collect()
 }
 
-/// Publishes the outputs and adds them to `record`. `status` is the final status of the run, if nothing fails from now on.
+/// Publishes the outputs and adds them to `record`. `status` is the final status of the run, if
+/// nothing fails from now on.
 fn publish(
     pipeline: &Pipeline,
     outputs: Vec<(String, BoxedStagedOutput)>,
@@ -262,7 +265,8 @@ fn publish(
     refused.map_or(Ok(()), Err)
 }
 
-/// Refuses an output that a link leads to a file or table which the run has read. The compiler only compares the names.
+/// Refuses an output that a link leads to a file or table which the run has read. The compiler only
+/// compares the names.
 fn reject_inputs(
     outputs: &[(String, BoxedStagedOutput)],
     pipeline: &Pipeline,
@@ -286,8 +290,8 @@ fn reject_inputs(
     Ok(())
 }
 
-/// Refuses two sinks that a link leads to one table. The table does not know their names, so it would take the rows of the second one for a
-/// repetition.
+/// Refuses two sinks that a link leads to one table. The table does not know their names, so it
+/// would take the rows of the second one for a repetition.
 fn reject_same_table(
     outputs: &[(String, BoxedStagedOutput)],
     pipeline: &Pipeline,
@@ -327,7 +331,8 @@ fn reject_same_table(
 
 /// What the run has read, and whether a sink that it reads had something before.
 fn inputs(pipeline: &Pipeline, executor: &Executor) -> (Vec<FileRecord>, bool) {
-    // The earlier rows of a sink change with each run. They do not count as inputs, so that a repeated run is still the same batch.
+    // The earlier rows of a sink change with each run. They do not count as inputs, so that a
+    // repeated run is still the same batch.
     let is_previous = |node: &NodeId| matches!(pipeline.nodes.get(node.index()).map(|node| &node.kind), Some(NodeKind::Source(source)) if source.previous);
     let mut read = executor.take_inputs();
     let has_previous = read
@@ -347,8 +352,8 @@ fn inputs(pipeline: &Pipeline, executor: &Executor) -> (Vec<FileRecord>, bool) {
     (files.collect(), has_previous)
 }
 
-/// Leaves out the files that the last run has written for the same batch. A run that reads what it has written would count the inputs twice.
-/// Tables know their last batch themselves.
+/// Leaves out the files that the last run has written for the same batch. A run that reads what it
+/// has written would count the inputs twice. Tables know their last batch themselves.
 fn without_repeated(
     outputs: Vec<(String, BoxedStagedOutput)>,
     pipeline: &Pipeline,
@@ -389,7 +394,8 @@ fn without_repeated(
     Ok(rest)
 }
 
-/// Moves the positions of the sources with `since=COLUMN` to their newest valid rows. Returns their counts, by the names of the positions.
+/// Moves the positions of the sources with `since=COLUMN` to their newest valid rows. Returns their
+/// counts, by the names of the positions.
 fn advance_cursors(
     pipeline: &Pipeline,
     context: &RunContext,
@@ -434,7 +440,8 @@ fn advance_cursors(
         match lock(greatest).position(context.evaluation.clock.0.timestamp_millis() + DAY)? {
             Some((position, true)) => {
                 let message = format!(
-                    "has a row from the future: {position}; later rows would be left out. Quarantine such rows with a rule"
+                    "has a row from the future: {position}; later rows would be left out. \
+                     Quarantine such rows with a rule"
                 );
                 return Err(EngineError::Storage(StorageError::BadInput {
                     source_name: name.clone(),
@@ -491,7 +498,8 @@ fn node_counts(pipeline: &Pipeline, executor: &Executor) -> Vec<NodeCounts> {
     pipeline.nodes.iter().filter_map(counts).collect()
 }
 
-/// Checks the freshness of all sources with `@freshness`. Old rows are valid, so this does not fail the run.
+/// Checks the freshness of all sources with `@freshness`. Old rows are valid, so this does not fail
+/// the run.
 fn freshness(pipeline: &Pipeline, context: &RunContext, executor: &Executor) -> Vec<VerdictRecord> {
     let stages = executor
         .trees
@@ -590,7 +598,8 @@ fn fail(
 fn check_row_counts(record: &RunRecord) -> Result<(), EngineError> {
     if let Some(stage) = record.stages.iter().find(|stage| !stage.adds_up()) {
         let message = format!(
-            "{} rows came in, but {} passed, {} were quarantined, {} were filtered and {} were consumed",
+            "{} rows came in, but {} passed, {} were quarantined, {} were filtered and {} were \
+             consumed",
             stage.rows_in,
             stage.passed,
             stage.quarantined,

@@ -20,8 +20,8 @@ use std::sync::Arc;
 
 /// The batch of a run that has succeeded and read `inputs`.
 ///
-/// If another run has written an input, its own inputs are compared instead of its bytes. They are the same when that run is tried again, but
-/// the order of its rows may differ.
+/// If another run has written an input, its own inputs are compared instead of its bytes. They are
+/// the same when that run is tried again, but the order of its rows may differ.
 pub(crate) fn batch(
     pipeline: &Pipeline,
     context: &RunContext,
@@ -78,13 +78,15 @@ pub(crate) fn identity(
             .get(path)
             .filter(|(digest, _)| *digest == input.digest)
             .map(|(_, batch)| batch);
-        // The name of the source is part of the scenario: the same rows under another name are not new.
+        // The name of the source is part of the scenario: the same rows under another name are not
+        // new.
         read.push((path, writer.map_or(&input.digest, |batch| &batch.inputs)));
         scenarios.extend(writer.map(|batch| batch.scenario.clone()));
     }
     read.sort_unstable();
 
-    // A plugin is part of the scenario. If it changes, the same inputs must not add their rows again.
+    // A plugin is part of the scenario. If it changes, the same inputs must not add their rows
+    // again.
     let variables: Vec<_> = pipeline
         .variables
         .iter()
@@ -132,7 +134,8 @@ pub(crate) fn writer_id(project: &str, pipeline: &Pipeline) -> String {
     parts.collect::<Vec<_>>().join("\0")
 }
 
-/// The path of an input. The record of a table also has its version, which changes even when a run writes the same rows again.
+/// The path of an input. The record of a table also has its version, which changes even when a run
+/// writes the same rows again.
 pub(crate) fn place<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a str {
     let is_table = pipeline
         .sources()
@@ -144,7 +147,8 @@ pub(crate) fn place<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a str {
     }
 }
 
-/// The digest of everything that determines the rows. Positions in files do not: an edit above a scenario does not change it.
+/// The digest of everything that determines the rows. Positions in files do not: an edit above a
+/// scenario does not change it.
 pub fn scenario_digest(pipeline: &Pipeline) -> String {
     let mut contracts: Vec<Option<String>> = Vec::new();
     let mut take = |binding: &mut Option<Arc<ContractBinding>>| {
@@ -195,8 +199,9 @@ fn hash(value: &impl Serialize) -> String {
     digest(blake3::hash(&serde_json::to_vec(value).unwrap_or_default()))
 }
 
-/// Adds an entry for each file of a partition to `written`, which has the digest and the batch of outputs by their paths. The run log only
-/// has one digest for a directory, so this needs all of its files among the `inputs`.
+/// Adds an entry for each file of a partition to `written`, which has the digest and the batch of
+/// outputs by their paths. The run log only has one digest for a directory, so this needs all of
+/// its files among the `inputs`.
 pub(crate) fn add_partition_files(
     written: &mut HashMap<String, (String, BatchRecord)>,
     inputs: &[FileRecord],

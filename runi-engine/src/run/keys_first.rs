@@ -1,8 +1,9 @@
 //! Finds the duplicate keys of a source before its rows are checked.
 //!
-//! The rows of a small source stay in memory in the meantime. A larger source is read twice: first only its keys, and then all columns. With
-//! `duplicates=keep_first`, all columns are needed both times, because the first valid row is kept. A source that knows that its keys are unique is
-//! read once.
+//! The rows of a small source stay in memory in the meantime. A larger source is read twice: first
+//! only its keys, and then all columns. With `duplicates=keep_first`, all columns are needed both
+//! times, because the first valid row is kept. A source that knows that its keys are unique is read
+//! once.
 
 use super::contract_stage::ContractStage;
 use super::executor::{Executor, join};
@@ -162,7 +163,8 @@ impl Executor {
             .into())
     }
 
-    /// Decodes all pieces of a source. `None` if they need too much memory: compressed files and short values need much more than their size.
+    /// Decodes all pieces of a source. `None` if they need too much memory: compressed files and
+    /// short values need much more than their size.
     async fn hold(
         self: &Arc<Self>,
         tree: usize,
@@ -247,7 +249,8 @@ impl HeldRows {
     }
 }
 
-/// A contract that reads only the columns of its keys. It finds the same malformed records, so each row has the same position.
+/// A contract that reads only the columns of its keys. It finds the same malformed records, so each
+/// row has the same position.
 fn keys_only(contract: &Contract) -> Contract {
     let mut reduced = contract.clone();
     let key_columns: Vec<&String> = contract.keys.iter().flat_map(|key| &key.columns).collect();

@@ -1,8 +1,9 @@
 //! Groups the nodes of a pipeline into trees.
 //!
-//! A *tree* is a source or a `select` with all row-level steps that follow it, up to the next `select`. Batches are pushed through all
-//! stages of a tree. Feeds send them from one tree to another. So each source is read only once, even if many steps use it. Only large
-//! sources with keys need another pass for their keys.
+//! A *tree* is a source or a `select` with all row-level steps that follow it, up to the next
+//! `select`. Batches are pushed through all stages of a tree. Feeds send them from one tree to
+//! another. So each source is read only once, even if many steps use it. Only large sources with
+//! keys need another pass for their keys.
 
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RowRoute, SourceNode};
 

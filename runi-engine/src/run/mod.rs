@@ -1,10 +1,11 @@
 //! Runs a pipeline.
 //!
-//! [`run`] compiles the pipeline (`build`), runs its trees (`executor`), checks the row counts of all stages, evaluates thresholds and
-//! assertions (`verdict`), publishes the outputs (`finish`), and appends a record to the run log.
+//! [`run`] compiles the pipeline (`build`), runs its trees (`executor`), checks the row counts of
+//! all stages, evaluates thresholds and assertions (`verdict`), publishes the outputs (`finish`),
+//! and appends a record to the run log.
 //!
-//! If the run fails, the previous outputs stay unchanged. If the quarantine has rows, it is still published, because it shows the reasons. After an
-//! interruption, nothing is published.
+//! If the run fails, the previous outputs stay unchanged. If the quarantine has rows, it is still
+//! published, because it shows the reasons. After an interruption, nothing is published.
 
 mod backlog;
 mod buffer;
@@ -95,19 +96,22 @@ pub struct RunOptions {
     pub artifact: Option<String>,
     /// Which completed work to repeat.
     pub rerun: RerunMode,
-    /// The records that a [replay](crate::replay) reads instead of a source. Its rows are added whatever earlier runs have read.
+    /// The records that a [replay](crate::replay) reads instead of a source. Its rows are added
+    /// whatever earlier runs have read.
     pub replayed: Vec<ReplayedRecord>,
     pub stream: StreamOptions,
     /// The connectors for sources and sinks.
     pub connectors: Connectors,
-    /// The number of workers per source. `None` means one per core, or a single one for small inputs. With a single worker, the outputs
-    /// have a fixed order even after joins and aggregates.
+    /// The number of workers per source. `None` means one per core, or a single one for small
+    /// inputs. With a single worker, the outputs have a fixed order even after joins and
+    /// aggregates.
     pub workers: Option<usize>,
-    /// The memory in bytes that joins, sorts and aggregates can use before they spill to disk. It also limits the results of functions: a
-    /// single value to 1/64 of it (1 to 16 MiB), and all values of a batch to 1/4 of it (16 to 256 MiB).
+    /// The memory in bytes that joins, sorts and aggregates can use before they spill to disk. It
+    /// also limits the results of functions: a single value to 1/64 of it (1 to 16 MiB), and all
+    /// values of a batch to 1/4 of it (16 to 256 MiB).
     pub memory_limit: usize,
-    /// A source with keys waits in memory until all of its rows were read. If it is larger than this size in bytes, or needs more than twice
-    /// as much memory, its keys are read first.
+    /// A source with keys waits in memory until all of its rows were read. If it is larger than
+    /// this size in bytes, or needs more than twice as much memory, its keys are read first.
     pub buffer_bytes: u64,
     /// The steps that other processes compute, by the names of their nodes.
     pub slices: BTreeMap<String, StepSlice>,
@@ -175,8 +179,8 @@ const SMALL_BYTES: u64 = 4 << 20;
 
 /// Runs a pipeline. Never panics. The outcome contains all errors.
 ///
-/// A stream processes the records that are there now, and the outcome is that of its last batch. If it is not `recorded`, it is one batch over
-/// all records.
+/// A stream processes the records that are there now, and the outcome is that of its last batch. If
+/// it is not `recorded`, it is one batch over all records.
 #[must_use]
 pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     if pipeline.stream.is_some() && options.recorded {
@@ -185,7 +189,8 @@ pub fn run(pipeline: &Pipeline, options: &RunOptions) -> RunOutcome {
     run_batch(pipeline, options, Ok(None))
 }
 
-/// `stream` has the rows that a stream has released. If it could not read them, the run only records this error.
+/// `stream` has the rows that a stream has released. If it could not read them, the run only
+/// records this error.
 fn run_batch(
     pipeline: &Pipeline,
     options: &RunOptions,
@@ -221,7 +226,8 @@ fn run_batch(
         };
 
         match run(true) {
-            // A run only finds out at its end that it cannot repeat a batch, so it starts again without this batch.
+            // A run only finds out at its end that it cannot repeat a batch, so it starts again
+            // without this batch.
             Err(EngineError::RecordsGone { .. })
                 if stream.is_none() && options.stream.accepts_gaps =>
             {
@@ -263,7 +269,8 @@ fn run_batch(
         None
     };
 
-    // If the log is not complete, keep the journal. Then the next run completes the log, and sends alerts that are not logged.
+    // If the log is not complete, keep the journal. Then the next run completes the log, and sends
+    // alerts that are not logged.
     if let Some(journal) = journal.filter(|_| log_error.is_none()) {
         journal.remove();
     }
@@ -374,7 +381,8 @@ fn attempt(
     let (executor, inputs) = Executor::new(compiled, senders, settings);
     let executor = Arc::new(executor);
 
-    // Use separate threads even for a single worker, so that this thread can abandon them after a signal.
+    // Use separate threads even for a single worker, so that this thread can abandon them after a
+    // signal.
     let runtime = start_workers(workers)?;
     let (overdue, is_done) = watch_signals(&options.interrupt)?;
     let result = runtime.block_on(async {
@@ -388,7 +396,8 @@ fn attempt(
     // The optimizer ignores the errors of constants.
     let result = result.and_then(|()| Ok(context.evaluation.check_plugins()?));
     match result {
-        // A worker inside of a long join does not notice the signal in time. Abandon it, because nothing is published anyway.
+        // A worker inside of a long join does not notice the signal in time. Abandon it, because
+        // nothing is published anyway.
         Err(EngineError::Interrupted) => {
             executor.abandon();
             runtime.shutdown_background();
@@ -417,7 +426,8 @@ fn start_workers(threads: usize) -> Result<tokio::runtime::Runtime, EngineError>
         .map_err(EngineError::context("cannot start the workers"))
 }
 
-/// Completes the publishes of killed runs. Fails if the pipeline uses an output that is still missing.
+/// Completes the publishes of killed runs. Fails if the pipeline uses an output that is still
+/// missing.
 fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError> {
     // Tests must not change the workspace.
     if !options.recorded {
@@ -455,9 +465,11 @@ fn concerns(unfinished: &UnfinishedCommit, pipeline: &Pipeline, connectors: &Con
 /// The time that workers have to notice a signal.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Returns a notification for the case that the workers do not notice a signal in time. Set the returned flag when they have ended.
+/// Returns a notification for the case that the workers do not notice a signal in time. Set the
+/// returned flag when they have ended.
 ///
-/// This needs its own thread. The timers of the runtime do not work while all of its threads are busy.
+/// This needs its own thread. The timers of the runtime do not work while all of its threads are
+/// busy.
 fn watch_signals(
     interrupt: &Arc<AtomicBool>,
 ) -> Result<(Arc<Notify>, Arc<AtomicBool>), EngineError> {

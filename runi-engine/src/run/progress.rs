@@ -40,7 +40,8 @@ impl InputProgress {
         self.records.load(Relaxed)
     }
 
-    /// The bytes that were read so far, and the total. If there are several sources, these are the maximum values.
+    /// The bytes that were read so far, and the total. If there are several sources, these are the
+    /// maximum values.
     #[must_use]
     pub fn bytes(&self) -> (u64, u64) {
         (self.bytes.load(Relaxed), self.total.load(Relaxed))

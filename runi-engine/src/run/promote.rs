@@ -1,7 +1,7 @@
 //! Publishes what a run has written beside production, without computing it again.
 //!
-//! The rows are read and written again, and not copied as files, because tables and databases need commits of their own. The same rows result in
-//! the same bytes, so a file does not change.
+//! The rows are read and written again, and not copied as files, because tables and databases need
+//! commits of their own. The same rows result in the same bytes, so a file does not change.
 
 use super::RunOptions;
 use super::build::written_schema;
@@ -70,7 +70,8 @@ impl Promotion<'_> {
             .find(|sink| sink.mode.keeps_rows())
         {
             let why = format!(
-                "`{name}` adds to the rows of `{}`, so it must run in `{there}`: `runi run {name} --env {there}`",
+                "`{name}` adds to the rows of `{}`, so it must run in `{there}`: \
+                 `runi run {name} --env {there}`",
                 sink.name
             );
             return Ok(Some(why));
@@ -85,7 +86,8 @@ impl Promotion<'_> {
             )? != self.run.batch
         {
             return Ok(Some(format!(
-                "`{name}`, or what it has read, has changed since its run in `{here}`, or has other settings in `{there}`; {again}"
+                "`{name}`, or what it has read, has changed since its run in `{here}`, or has \
+                 other settings in `{there}`; {again}"
             )));
         }
 
@@ -124,7 +126,8 @@ impl Promotion<'_> {
     /// Publishes the outputs, and adds a run to the log.
     ///
     /// # Errors
-    /// When an output cannot be published. Unless the error is [`StorageError::Incomplete`], all outputs of the scenario are as before.
+    /// When an output cannot be published. Unless the error is [`StorageError::Incomplete`], all
+    /// outputs of the scenario are as before.
     pub fn publish(
         &self,
         staged: StagedPromotion,

@@ -1,4 +1,5 @@
-//! Writes the quarantine in a separate thread: to all `on=invalid` sinks, or to a default file if the scenario has none.
+//! Writes the quarantine in a separate thread: to all `on=invalid` sinks, or to a default file if
+//! the scenario has none.
 
 use super::context::RunContext;
 use super::meter::StageMeter;
@@ -14,11 +15,12 @@ use std::thread::JoinHandle;
 use tokio::sync::mpsc;
 use tracing::Span;
 
-/// The size of the buffer that sorts the quarantined rows. If it is full, the first rows are written. Workers are rarely far apart, so even
-/// a large quarantine is almost sorted.
+/// The size of the buffer that sorts the quarantined rows. If it is full, the first rows are
+/// written. Workers are rarely far apart, so even a large quarantine is almost sorted.
 const ORDERED_BYTES: usize = 4 << 20;
 
-/// The number of batches that can wait for the writer. The reasons of a batch can need much more memory than its rows.
+/// The number of batches that can wait for the writer. The reasons of a batch can need much more
+/// memory than its rows.
 const DEPTH: usize = 1;
 
 /// The quarantined rows of one batch of a tree.
@@ -45,7 +47,8 @@ impl QuarantineWriter {
             open: Vec::new(),
         };
 
-        // Open the declared sinks even if they stay empty, so that each run publishes them and an invalid path fails early.
+        // Open the declared sinks even if they stay empty, so that each run publishes them and an
+        // invalid path fails early.
         for sink in pipeline
             .sinks
             .iter()

@@ -22,7 +22,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// The number of batches that fit into the memory of a run. To merge sorted rows, an operator needs several batches of each part.
+/// The number of batches that fit into the memory of a run. To merge sorted rows, an operator needs
+/// several batches of each part.
 const BATCHES: usize = 256;
 
 pub(crate) type QueryBatches = BoxStream<'static, Result<RecordBatch, EngineError>>;
@@ -54,7 +55,8 @@ impl QueryPlan {
             None => frame.logical_plan().clone(),
         };
 
-        // Even if the optimizer removes a view that cannot affect the result, its rows count as read.
+        // Even if the optimizer removes a view that cannot affect the result, its rows count as
+        // read.
         let mut reads = BTreeMap::new();
         let walked = logical.apply_with_subqueries(|plan| {
             if let LogicalPlan::TableScan(scan) = plan {
@@ -81,7 +83,8 @@ impl QueryPlan {
         Arc::clone(&self.schema)
     }
 
-    /// The schema that the batches really have. The analyzer can change a type, such as that of `lag(id, 1, 0.5)`.
+    /// The schema that the batches really have. The analyzer can change a type, such as that of
+    /// `lag(id, 1, 0.5)`.
     pub(crate) fn batch_schema(&self) -> SchemaRef {
         self.plan.schema()
     }
@@ -96,8 +99,8 @@ impl QueryPlan {
         self.reads.get(view).copied().unwrap_or(0)
     }
 
-    /// Starts the query. Returns one stream per partition. The operators collect up to `max_rows` rows, and fewer if these are large.
-    /// `row_bytes` is their average size.
+    /// Starts the query. Returns one stream per partition. The operators collect up to `max_rows`
+    /// rows, and fewer if these are large. `row_bytes` is their average size.
     pub(crate) fn execute(
         self,
         stage: &str,

@@ -98,7 +98,8 @@ fn follows_versions(reader: &DownstreamSource) -> bool {
     node(reader).is_some_and(|(_, source)| source.only_new && source.location.format.is_versioned())
 }
 
-/// This also holds for a scenario that only overwrites, because the readers of its outputs compare what it has read.
+/// This also holds for a scenario that only overwrites, because the readers of its outputs compare
+/// what it has read.
 fn compares_digests(reader: &DownstreamSource) -> bool {
     !follows_versions(reader) && node(reader).is_some_and(|(_, source)| source.since.is_none())
 }
@@ -124,8 +125,9 @@ pub(crate) fn check_has_read(
     }
     let slug = &reader.pipeline.slug;
     Err(EngineError::context("cannot change the table")(format!(
-        "`{slug}` has not read its new rows yet; run `runi run {slug}`, and erase again; in a cluster, use `runi runs trigger {slug} --wait`, \
-             and first `runi runs pause` a stream that writes the table"
+        "`{slug}` has not read its new rows yet; run `runi run {slug}`, and erase again; in a \
+         cluster, use `runi runs trigger {slug} --wait`, and first `runi runs pause` a stream \
+         that writes the table"
     )))
 }
 

@@ -1,5 +1,5 @@
-//! Removes sensitive values from paths, such as that in `name=Ann/part-0.parquet`, before a run reports or records them. It also
-//! decides whether an error may quote a plugin.
+//! Removes sensitive values from paths, such as that in `name=Ann/part-0.parquet`, before a run
+//! reports or records them. It also decides whether an error may quote a plugin.
 
 use crate::error::EngineError;
 use runi_io::StorageError;

@@ -1,7 +1,8 @@
-//! `since=COLUMN`: only the rows of a source with a greater value than all that earlier runs have read.
+//! `since=COLUMN`: only the rows of a source with a greater value than all that earlier runs have
+//! read.
 //!
-//! A node after the source compares the column with `$since`, which is null in the first run. Databases and partitions are only asked for the rows
-//! that this node keeps.
+//! A node after the source compares the column with `$since`, which is null in the first run.
+//! Databases and partitions are only asked for the rows that this node keeps.
 
 use super::checkpoint::ResumePoint;
 use crate::error::EngineError;
@@ -29,7 +30,8 @@ pub(crate) struct CursorMaximum {
     pub(crate) counts: CursorCounts,
 }
 
-/// How many valid rows are after the position at which a run starts. In the first run, rows without a value count, too.
+/// How many valid rows are after the position at which a run starts. In the first run, rows without
+/// a value count, too.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CursorCounts {
     /// All of them.
@@ -38,7 +40,8 @@ pub(crate) struct CursorCounts {
     pub(crate) repeated: CountBuckets,
 }
 
-/// Rows are counted by a hash of their value. In a single count, a late row would hide one that is gone.
+/// Rows are counted by a hash of their value. In a single count, a late row would hide one that is
+/// gone.
 pub(crate) type CountBuckets = [u64; 32];
 
 const CONTEXT: &str = "cannot find the newest row";
@@ -75,7 +78,8 @@ impl CursorMaximum {
             .iter()
             .filter(|value| *value > start || self.positions[0].is_none())
         {
-            // Fibonacci hashing (Knuth, The Art of Computer Programming, 6.4). Positions store the counts, so it must not change.
+            // Fibonacci hashing (Knuth, The Art of Computer Programming, 6.4). Positions store the
+            // counts, so it must not change.
             let bucket = (value
                 .unwrap_or(0)
                 .cast_unsigned()
@@ -246,8 +250,9 @@ pub(crate) fn with_cursors<'p>(
 
 fn read_in_another_way(source: &str, path: &str, since: &str) -> EngineError {
     let message = format!(
-        "was read differently by earlier runs, without `since={since}`, so all of its rows would be added again; for a full refresh, remove the rows \
-         from the target and run with `--rerun`"
+        "was read differently by earlier runs, without `since={since}`, so all of its rows would \
+         be added again; for a full refresh, remove the rows from the target and run with \
+         `--rerun`"
     );
     EngineError::Storage(StorageError::BadInput {
         source_name: source.to_owned(),

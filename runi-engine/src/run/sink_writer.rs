@@ -1,7 +1,8 @@
 //! Writes the outputs, with one thread per output.
 //!
-//! Workers complete the pieces of a source in any order. The writer sorts them, so that the output has the same order as the source. The
-//! channel is bounded: a slow output slows down the readers instead of filling the memory.
+//! Workers complete the pieces of a source in any order. The writer sorts them, so that the output
+//! has the same order as the source. The channel is bounded: a slow output slows down the readers
+//! instead of filling the memory.
 
 use super::backlog::HeldMemory;
 use crate::error::EngineError;
@@ -13,7 +14,8 @@ use std::thread::JoinHandle;
 use tokio::sync::mpsc;
 use tracing::Span;
 
-/// The number of messages that can wait for the writer, so that the workers continue while it encodes a block.
+/// The number of messages that can wait for the writer, so that the workers continue while it
+/// encodes a block.
 const DEPTH: usize = 8;
 
 /// A message to a writer.

@@ -1,7 +1,8 @@
 //! The tracing spans of a run: one for the run, which contains one for each source, stage and sink.
 //!
-//! Many workers push rows through all stages, so a stage has no separate time on a thread. Its span starts when the stage is compiled, and
-//! gets the row counts when its meter is dropped. There are no spans for batches or rows.
+//! Many workers push rows through all stages, so a stage has no separate time on a thread. Its span
+//! starts when the stage is compiled, and gets the row counts when its meter is dropped. There are
+//! no spans for batches or rows.
 
 use runi_model::record::{RunRecord, StageKind, StageRecord};
 use tracing::field::{Empty, display};

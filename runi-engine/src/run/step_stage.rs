@@ -114,7 +114,8 @@ impl StepStage {
             });
         }
 
-        // Functions such as `replace` can make a text large only if it has a certain part. If its row were missing, the others would tell.
+        // Functions such as `replace` can make a text large only if it has a certain part. If its
+        // row were missing, the others would tell.
         let too_large = failed
             .reasons
             .iter()

@@ -1,7 +1,8 @@
 //! Pushes rows through a tree: a source or a `select` with all row-level stages that follow it.
 //!
-//! This is synchronous and usually does no I/O: the input is a piece of rows, and the result is an [`PieceOutput`]. If a contract has keys, its
-//! rows wait until all of them were read, and then continue in order.
+//! This is synchronous and usually does no I/O: the input is a piece of rows, and the result is an
+//! [`PieceOutput`]. If a contract has keys, its rows wait until all of them were read, and then
+//! continue in order.
 
 use super::buffer::{BufferedBatch, RowBuffer};
 use super::context::RunContext;
@@ -122,7 +123,8 @@ impl BufferedContract {
         })
     }
 
-    /// Checks the waiting rows. Call it after the last row. Passes the valid rows to `next`, in order and with a new output for each batch.
+    /// Checks the waiting rows. Call it after the last row. Passes the valid rows to `next`, in
+    /// order and with a new output for each batch.
     pub(crate) fn flush(
         &self,
         new_output: &dyn Fn() -> PieceOutput,
@@ -331,8 +333,9 @@ impl StageTree {
         })
     }
 
-    /// Continues with the waiting rows, parents before children. Call it after the last row of the root. Calls `deliver` with the output of
-    /// each batch, and `root_done` when all rows have left the root.
+    /// Continues with the waiting rows, parents before children. Call it after the last row of the
+    /// root. Calls `deliver` with the output of each batch, and `root_done` when all rows have left
+    /// the root.
     pub(crate) fn flush(
         &self,
         context: &RunContext,

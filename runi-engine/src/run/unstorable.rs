@@ -1,4 +1,5 @@
-//! Finds values that the format of a sink cannot store. Their rows are quarantined, because any replacement would be a different value.
+//! Finds values that the format of a sink cannot store. Their rows are quarantined, because any
+//! replacement would be a different value.
 
 use crate::quarantine::QuarantineReason;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
@@ -13,7 +14,8 @@ use runi_model::ir::{DataLocation, NonFiniteFloats, SinkColumn, StorageFormat};
 /// Why a value cannot be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnstorableReason {
-    /// JSON has no NaN and no infinity. Lists, structs and maps are also JSON in CSV files and in databases.
+    /// JSON has no NaN and no infinity. Lists, structs and maps are also JSON in CSV files and in
+    /// databases.
     NotFinite,
     /// PostgreSQL has no texts with a zero byte.
     ZeroByte,

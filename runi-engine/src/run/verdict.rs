@@ -17,7 +17,8 @@ pub(crate) struct NodeCounts {
 }
 
 impl NodeCounts {
-    /// Evaluates a function of an assertion: `read(x)`, `valid(x)` and `invalid(x)` for a source, or `rows(x)` for any view.
+    /// Evaluates a function of an assertion: `read(x)`, `valid(x)` and `invalid(x)` for a source,
+    /// or `rows(x)` for any view.
     fn value(&self, function: &str) -> Option<u64> {
         match function {
             "read" => Some(self.read),

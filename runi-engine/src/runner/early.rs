@@ -49,8 +49,8 @@ impl<'scope> EarlyRun<'scope> {
         })
     }
 
-    /// Lets the run publish, and waits for its end. `None` if it could not even start to read. The runs before it may have been the reason, so
-    /// it has to start again.
+    /// Lets the run publish, and waits for its end. `None` if it could not even start to read. The
+    /// runs before it may have been the reason, so it has to start again.
     pub(super) fn finish(mut self, signal: &AtomicBool) -> Option<RunOutcome> {
         let thread = self.thread.take()?;
         self.turn.decide(true);

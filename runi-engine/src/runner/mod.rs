@@ -1,7 +1,7 @@
 //! Runs several pipelines in the order of their dependencies, and accounts for each of them.
 //!
-//! The order follows from the paths that the pipelines read and write, so no workspace is needed. The caller of [`run_all`] renders its
-//! events.
+//! The order follows from the paths that the pipelines read and write, so no workspace is needed.
+//! The caller of [`run_all`] renders its events.
 
 mod backfill;
 mod early;
@@ -39,7 +39,8 @@ pub enum RunnerEvent<'a> {
     },
     /// The pipeline will not start.
     NotRun(&'a NotRun),
-    /// The last run succeeded, but [`BackfillPlanner::run`] could not mark its interval as complete.
+    /// The last run succeeded, but [`BackfillPlanner::run`] could not mark its interval as
+    /// complete.
     MarkerFailed {
         slug: &'a str,
         error: &'a EngineError,
@@ -87,11 +88,12 @@ impl RunnerSummary {
 
 /// Runs all pipelines in the order of their dependencies.
 ///
-/// When a run fails, the pipelines that depend on it do not start. With `keep_going`, all others do. Setting `options.interrupt` stops the
-/// current run and starts no other. `options.progress` is ignored because each run has its own.
+/// When a run fails, the pipelines that depend on it do not start. With `keep_going`, all others
+/// do. Setting `options.interrupt` stops the current run and starts no other. `options.progress` is
+/// ignored because each run has its own.
 ///
-/// With several `options.jobs`, the next runs compute their rows early. They still publish, and report events, one after the other, so the
-/// outputs are the same as with one job.
+/// With several `options.jobs`, the next runs compute their rows early. They still publish, and
+/// report events, one after the other, so the outputs are the same as with one job.
 ///
 /// # Errors
 /// When the pipelines read each other's output in a cycle.
@@ -181,8 +183,9 @@ pub fn run_all(
     Ok(summary)
 }
 
-/// Runs a pipeline until it succeeds, or another attempt would not help. `early` is its first attempt, if this has started already.
-/// `batches` gets the outcomes of a stream before its last one.
+/// Runs a pipeline until it succeeds, or another attempt would not help. `early` is its first
+/// attempt, if this has started already. `batches` gets the outcomes of a stream before its last
+/// one.
 fn with_retries(
     pipeline: &Pipeline,
     mut early: Option<EarlyRun<'_>>,
@@ -250,7 +253,8 @@ fn with_retries(
 const LOCK_RETRY: RetryPolicy =
     RetryPolicy::exponential(Duration::from_secs(2)).max_delay(Duration::from_secs(32));
 
-/// How long to wait before a failed run starts again. `None` if it does not: errors in the data would only come again.
+/// How long to wait before a failed run starts again. `None` if it does not: errors in the data
+/// would only come again.
 fn next_attempt(pipeline: &Pipeline, outcome: &RunOutcome, failures: u32) -> Option<Duration> {
     let retry = pipeline.retry.filter(|retry| failures < retry.times)?;
     // Nobody starts the slice of a step again.

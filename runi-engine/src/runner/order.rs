@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, HashMap};
 /// Pipelines, each after those from which it reads. All numbers are positions in this order.
 pub(super) struct PipelineOrder<'a> {
     pub(super) pipelines: Vec<&'a Pipeline>,
-    /// Has a node for each path that is read. Otherwise, ten thousand days that write a table and as many that read it would need an edge for
-    /// each pair.
+    /// Has a node for each path that is read. Otherwise, ten thousand days that write a table and
+    /// as many that read it would need an edge for each pair.
     graph: ScenarioGraph,
     /// The node of each pipeline.
     nodes: Vec<usize>,

@@ -112,7 +112,8 @@ impl BatchState {
                 let truth = is_true(&condition(&values)?);
                 let dropped = self.only_chosen(if *keep { !&truth } else { truth });
 
-                // Rows that could not be evaluated are not dropped here: `remove_failed` removes them, and counts them separately.
+                // Rows that could not be evaluated are not dropped here: `remove_failed` removes
+                // them, and counts them separately.
                 let mut kept = !&dropped;
                 if !failures.is_empty() {
                     let failed = bits(self.rows.len(), failures.iter().map(|(row, _)| *row));
@@ -168,7 +169,8 @@ impl BatchState {
             return self.replace(columns, after);
         }
 
-        // Remove the failed rows before the new batch is created: they contain nulls, which its schema may not allow.
+        // Remove the failed rows before the new batch is created: they contain nulls, which its
+        // schema may not allow.
         let kept = !&bits(self.rows.len(), failed.keys().copied());
         let mask = BooleanArray::new(kept, None);
         let columns = columns
@@ -228,7 +230,8 @@ impl BatchState {
         evaluate(expr, &self.rows.batch, self.chosen.as_ref())
     }
 
-    /// Moves rows that could not be evaluated to `failed`, with the values that they had before the step.
+    /// Moves rows that could not be evaluated to `failed`, with the values that they had before the
+    /// step.
     fn remove_failed(&mut self, failed: FailureReasons) -> Result<(), EngineError> {
         if failed.is_empty() {
             return Ok(());

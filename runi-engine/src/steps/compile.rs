@@ -1,4 +1,5 @@
-//! Compiles a step from the IR. Each expression is compiled for the columns that exist at its position in the step.
+//! Compiles a step from the IR. Each expression is compiled for the columns that exist at its
+//! position in the step.
 
 use super::{AssignmentTarget, CompiledAction, RowStep, ThenCondition};
 use crate::error::EngineError;
@@ -12,7 +13,8 @@ impl RowStep {
     /// Compiles a step for batches of `input`, in one run.
     ///
     /// # Errors
-    /// When an expression has a type error, or a column does not exist. The compiler normally finds this before a run.
+    /// When an expression has a type error, or a column does not exist. The compiler normally finds
+    /// this before a run.
     pub fn compile(
         node: &RowsNode,
         input: &SchemaRef,
@@ -151,7 +153,8 @@ impl StepCompiler<'_> {
             let existing = self.schema.index_of(column).ok();
             let mut value = self.expr(sql, None)?;
             if let Some(field) = existing.and_then(|index| fields.get_mut(index)) {
-                // The other rows keep their values, so the column must keep its type. The same applies to `null`, which has no type.
+                // The other rows keep their values, so the column must keep its type. The same
+                // applies to `null`, which has no type.
                 let keeps_type = (self.has_guards || value.data_type() == &ArrowType::Null)
                     && field.data_type() != &ArrowType::Null;
                 if keeps_type && value.data_type() != field.data_type() {

@@ -1,4 +1,5 @@
-//! Evaluates expressions and isolates the rows that fail: a batch that fails is divided in half until single rows remain.
+//! Evaluates expressions and isolates the rows that fail: a batch that fails is divided in half
+//! until single rows remain.
 
 use crate::error::EngineError;
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_null_array};
@@ -12,7 +13,8 @@ use runi_sql::{CompiledExpr, TooLarge};
 /// The values of an expression for the chosen rows.
 #[derive(Debug)]
 pub(super) struct EvaluatedRows {
-    /// One value per row of the batch. It is null if the row failed, and undefined if the row was not chosen.
+    /// One value per row of the batch. It is null if the row failed, and undefined if the row was
+    /// not chosen.
     pub(super) values: ArrayRef,
     /// The rows that failed, in ascending order, with the error messages.
     pub(super) failures: Vec<(usize, String)>,
@@ -24,8 +26,8 @@ pub(super) fn evaluate(
     batch: &RecordBatch,
     chosen: Option<&BooleanBuffer>,
 ) -> Result<EvaluatedRows, EngineError> {
-    // Try the whole batch first, because it is faster to evaluate too many rows than to copy the chosen ones.
-    // But a plugin may fail for the others, and must not see them.
+    // Try the whole batch first, because it is faster to evaluate too many rows than to copy the
+    // chosen ones. But a plugin may fail for the others, and must not see them.
     if chosen.is_none() || !expr.calls_plugin() {
         match expr.evaluate(batch) {
             Ok(values) => {

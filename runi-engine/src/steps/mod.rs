@@ -1,14 +1,15 @@
 //! Row-level steps, which apply guards, actions and `then` conditions to batches.
 //!
-//! The guards choose rows. The actions are applied to these rows in order. Then the conditions are checked for the rows that remain. Every
-//! row either passes, is filtered by a clause, or fails, so the row counts add up:
+//! The guards choose rows. The actions are applied to these rows in order. Then the conditions are
+//! checked for the rows that remain. Every row either passes, is filtered by a clause, or fails, so
+//! the row counts add up:
 //!
 //! ```text
 //! rows.len() = output.rows.len() + Σ filtered + Σ failed[i].rows.len()
 //! ```
 //!
-//! If an evaluation fails (a cast, an overflow, a division by zero), only its row fails. To find this row, a batch that fails is divided in
-//! half until single rows remain.
+//! If an evaluation fails (a cast, an overflow, a division by zero), only its row fails. To find
+//! this row, a batch that fails is divided in half until single rows remain.
 
 mod apply;
 mod compile;
@@ -73,8 +74,8 @@ struct ThenCondition {
 pub struct StepOutput {
     /// The rows that passed.
     pub rows: RowBatch,
-    /// The number of rows that each clause filtered, with the index of the clause in [`RowStep::clauses`]. Clauses that filtered no rows
-    /// are omitted.
+    /// The number of rows that each clause filtered, with the index of the clause in
+    /// [`RowStep::clauses`]. Clauses that filtered no rows are omitted.
     pub filtered: Vec<(usize, u64)>,
     /// The rows that failed, with the reasons.
     pub failed: Vec<FailedRows>,
@@ -85,8 +86,8 @@ pub struct StepOutput {
 /// Rows that failed in a step.
 #[derive(Debug)]
 pub struct FailedRows {
-    /// If an action could not be evaluated, these are the values before the step. If a condition was violated, these are the values after the
-    /// actions.
+    /// If an action could not be evaluated, these are the values before the step. If a condition
+    /// was violated, these are the values after the actions.
     pub rows: RowBatch,
     /// All reasons for each row.
     pub reasons: Vec<Vec<QuarantineReason>>,
@@ -107,8 +108,8 @@ impl RowStep {
         self.clauses.clone()
     }
 
-    /// The name and title of each condition. If an expression can fail for some values, the last entry is the rule `eval`, which counts the
-    /// rows that failed.
+    /// The name and title of each condition. If an expression can fail for some values, the last
+    /// entry is the rule `eval`, which counts the rows that failed.
     #[must_use]
     pub fn rules(&self) -> Vec<(String, String)> {
         let mut rules: Vec<(String, String)> = self

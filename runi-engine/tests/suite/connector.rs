@@ -1,4 +1,5 @@
-//! Runs pipelines with custom connectors. They are small complete examples: one for files, and one for rows.
+//! Runs pipelines with custom connectors. They are small complete examples: one for files, and one
+//! for rows.
 
 use crate::run::support::Fixture;
 use arrow::array::{Int64Array, RecordBatch, StringViewArray};
@@ -211,7 +212,8 @@ impl Drop for StagedObject {
     }
 }
 
-/// A connector that has rows instead of files: a table with the IDs -1, 0 and 1. A piece is one row.
+/// A connector that has rows instead of files: a table with the IDs -1, 0 and 1. A piece is one
+/// row.
 #[derive(Debug)]
 struct Table;
 

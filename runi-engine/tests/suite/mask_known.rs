@@ -1,11 +1,13 @@
-//! Masks against known answers. The keyed ones were computed with Python's `hmac`, `hashlib` and `base64`:
+//! Masks against known answers. The keyed ones were computed with Python's `hmac`, `hashlib` and
+//! `base64`:
 //!
 //! ```text
 //! hash     hmac.new(key, text, sha256).hexdigest()
 //! token    "tok_" + b32encode(hmac.new(sha256(b"runi/mask/tokenise/v1\0" + key).digest(), text, sha256).digest()).lower()[:26]
 //! ```
 //!
-//! For a category of sensitive data, the key is `hmac.new(key, b"runi/mask/category/v1\0" + category, sha256).digest()`.
+//! For a category of sensitive data, the key is
+//! `hmac.new(key, b"runi/mask/category/v1\0" + category, sha256).digest()`.
 
 use arrow::array::{
     Array, ArrayRef, AsArray, BinaryViewArray, BooleanArray, Date32Array, Decimal128Array,
@@ -172,7 +174,8 @@ fn each_category_has_its_own_key() {
 }
 
 proptest! {
-    /// Several values are hashed at once, unless they are long. The `hmac` crate hashes them one by one.
+    /// Several values are hashed at once, unless they are long. The `hmac` crate hashes them one by
+    /// one.
     #[test]
     fn hashes_are_those_of_the_hmac_crate(
         key in proptest::collection::vec(any::<u8>(), 16..150),

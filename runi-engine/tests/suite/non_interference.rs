@@ -1,7 +1,8 @@
 //! Non-interference: where nothing may be inferred, no output depends on a sensitive cell.
 //!
-//! A generator writes scenarios over people. Each one that `check` accepts runs twice, with other names and salaries. Everything that leaves
-//! must be the same, byte by byte. The property is from J. Goguen and J. Meseguer, "Security Policies and Security Models" (1982).
+//! A generator writes scenarios over people. Each one that `check` accepts runs twice, with other
+//! names and salaries. Everything that leaves must be the same, byte by byte. The property is from
+//! J. Goguen and J. Meseguer, "Security Policies and Security Models" (1982).
 //!
 //! To show that this finds holes, a second test opens some in the engine's answers.
 
@@ -57,7 +58,8 @@ fn accepted(feature: &str, engine: &Arc<dyn SqlEngine>) -> Option<Pipeline> {
     workspace.pipelines(&**engine, &[]).unwrap().pop()
 }
 
-/// Everything that leaves a run, by its name. `None` if the run fails: whether it does is not part of the promise.
+/// Everything that leaves a run, by its name. `None` if the run fails: whether it does is not part
+/// of the promise.
 fn left(pipeline: &Pipeline, people: &str) -> Option<BTreeMap<String, String>> {
     let fixture = Fixture::new(&[("people.csv", people), ("guesses.csv", GUESSES)]);
     let outcome = run(
@@ -104,8 +106,8 @@ fn shown(record: &RunRecord) -> String {
     )
 }
 
-/// Runs the scenario of this seed with several sets of sensitive cells. Returns the first output that differs, or `None` if there is none, or
-/// if the scenario has errors.
+/// Runs the scenario of this seed with several sets of sensitive cells. Returns the first output
+/// that differs, or `None` if there is none, or if the scenario has errors.
 fn difference(seed: u64, engine: &Arc<dyn SqlEngine>) -> Option<String> {
     let mut generator = Generator::new(seed);
     let feature = scenario(&mut generator);
@@ -124,7 +126,8 @@ fn difference(seed: u64, engine: &Arc<dyn SqlEngine>) -> Option<String> {
     };
     (0..2).find_map(|_| {
         let after = generator.people(&open);
-        // The order of a `union all` depends on timing, so only a difference that always appears counts.
+        // The order of a `union all` depends on timing, so only a difference that always appears
+        // counts.
         (0..10)
             .map(|_| differs(&after))
             .collect::<Option<Vec<_>>>()?

@@ -24,7 +24,8 @@ fn contract(fields: &str) -> Contract {
     file.contracts.into_iter().next().unwrap()
 }
 
-/// 1,000 rows in four row groups. `id` is 1 to 1000, `amount` is the same but every tenth value is null, and `email` has no nulls.
+/// 1,000 rows in four row groups. `id` is 1 to 1000, `amount` is the same but every tenth value is
+/// null, and `email` has no nulls.
 fn parquet(dir: &Path, big: bool) -> DataLocation {
     let ids: Vec<i64> = (1..=1_000).collect();
     let amounts: Vec<Option<i64>> = ids.iter().map(|id| (id % 10 != 0).then_some(*id)).collect();
@@ -380,7 +381,8 @@ fn a_key_counts_rows_with_nulls() {
     );
 }
 
-/// Compares two contracts. Returns the newly rejected rows, the already rejected rows and the method.
+/// Compares two contracts. Returns the newly rejected rows, the already rejected rows and the
+/// method.
 fn news(
     dir: &Path,
     location: &DataLocation,
@@ -478,7 +480,8 @@ fn rows_that_violate_the_old_rule_are_counted_separately() {
 #[test]
 fn rows_that_violate_another_old_rule_are_counted_separately() {
     let dir = tempfile::tempdir().unwrap();
-    // `bb` violates the old pattern, the second row is valid until now, and the last row is malformed with both contracts.
+    // `bb` violates the old pattern, the second row is valid until now, and the last row is
+    // malformed with both contracts.
     let location = csv(
         dir.path(),
         "id,code,size\n1,A,5\n2,B,500\n3,bb,500\nragged\n",
@@ -496,7 +499,8 @@ fn rows_that_violate_another_old_rule_are_counted_separately() {
         news(dir.path(), &location, [&warned, &new], range("size")),
         (2, 1, ProbeMethod::Scan)
     );
-    // From a warning to the quarantine, all rows are new. From a warning to a warning, only rows without an old warning are new.
+    // From a warning to the quarantine, all rows are new. From a warning to a warning, only rows
+    // without an old warning are new.
     let (soft, hard) = (
         fields(" @range(max=100, on_fail=warn)"),
         fields(" @range(max=100)"),

@@ -1,4 +1,5 @@
-//! Formats with valid and invalid values: published examples, and the same examples with small mistakes.
+//! Formats with valid and invalid values: published examples, and the same examples with small
+//! mistakes.
 
 use crate::rules_support;
 use runi_engine::rules::{ContractRules, FORMATS};

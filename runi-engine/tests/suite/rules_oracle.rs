@@ -1,4 +1,5 @@
-//! Compares every rule with a simple implementation that checks row by row and shares no code with it.
+//! Compares every rule with a simple implementation that checks row by row and shares no code with
+//! it.
 
 use crate::rules_support;
 use runi_engine::rules::{ContractRules, RuleVerdicts};

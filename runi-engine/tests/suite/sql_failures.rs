@@ -1,5 +1,5 @@
-//! Expressions over extreme values. If one fails in some rows, the type check must have said that it can: these rows leave the output, which
-//! shows something about their values.
+//! Expressions over extreme values. If one fails in some rows, the type check must have said that
+//! it can: these rows leave the output, which shows something about their values.
 
 use arrow::array::{
     ArrayRef, Date32Array, Decimal128Array, Float64Array, Int64Array, RecordBatch, StringArray,
@@ -11,7 +11,8 @@ use runi_model::types::{DataType, TimeUnit};
 use runi_sql::{DataFusionEngine, RunClock};
 use std::sync::Arc;
 
-/// The columns are numbers `a` and `b`, floats `f` and `g`, texts `s` and `t`, a date `d`, a time `ts` and a decimal `m`.
+/// The columns are numbers `a` and `b`, floats `f` and `g`, texts `s` and `t`, a date `d`, a time
+/// `ts` and a decimal `m`.
 const EXPRESSIONS: &[&str] = &[
     "abs(a)",
     "abs(m)",

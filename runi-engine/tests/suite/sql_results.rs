@@ -1,4 +1,5 @@
-//! The results of `select`s and expressions for which DataFusion alone returns something else. The expected results are those of PostgreSQL.
+//! The results of `select`s and expressions for which DataFusion alone returns something else. The
+//! expected results are those of PostgreSQL.
 
 use arrow::array::{
     Array, ArrayRef, Decimal128Array, Int64Array, RecordBatch, StringViewArray,
@@ -336,7 +337,8 @@ async fn long_durations_have_a_sum() {
     );
 }
 
-/// Evaluates an expression for the times, which are in the time zone, and returns the values as text.
+/// Evaluates an expression for the times, which are in the time zone, and returns the values as
+/// text.
 fn times(sql: &str, zone: Option<&str>, times: &[&str]) -> Result<Vec<String>, String> {
     let micros = times.iter().map(|time| {
         time.parse::<chrono::NaiveDateTime>()

@@ -240,7 +240,8 @@ async fn a_select_returns_the_type_that_was_checked() {
 
 #[tokio::test]
 async fn results_that_would_use_all_memory_are_errors() {
-    // `id` is 1, 2 and the largest integer, so the size of the results is unknown before the query runs.
+    // `id` is 1, 2 and the largest integer, so the size of the results is unknown before the query
+    // runs.
     let values = [
         "repeat('ab', id)",
         "repeat(cast(id as text), id * 0 + 100000000)",
@@ -266,7 +267,8 @@ async fn results_that_would_use_all_memory_are_errors() {
             "{sql}: {message}"
         );
     }
-    // With literals, the error comes when the query is planned or when it runs. Neither uses the memory.
+    // With literals, the error comes when the query is planned or when it runs. Neither uses the
+    // memory.
     assert!(run("select repeat('x', 4000000000) as v").await.is_err());
     let doubling: String = (1..16)
         .map(|n| format!(", t{n} as (select v || v as v from t{})", n - 1))
@@ -390,7 +392,8 @@ fn a_long_chain_of_parts_that_can_fail_does_not_grow() {
             .unwrap();
         compiled.evaluate_bool(&batch()).unwrap().iter().collect()
     };
-    // If every part had its own guard, the size would double with each part, and this test would never end.
+    // If every part had its own guard, the size would double with each part, and this test would
+    // never end.
     let all: String = (1..60)
         .map(|n| format!(" and {n} / (id - 1) >= 0"))
         .collect();

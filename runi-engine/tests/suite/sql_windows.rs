@@ -1,4 +1,5 @@
-//! Several window functions in one `select`, with casts in their arguments and keys. The results must be the same as in DuckDB.
+//! Several window functions in one `select`, with casts in their arguments and keys. The results
+//! must be the same as in DuckDB.
 
 use arrow::array::{Array, AsArray, Float64Array, Int64Array, RecordBatch, StringViewArray};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
@@ -102,7 +103,8 @@ fn windows_can_differ_only_in_a_cast() {
     assert_eq!(rows(sql, 1), Ok(vec![vec![1, 7, 7], vec![2, 9, 9]]));
 }
 
-/// Frames with many rows keep totals, and short ones aggregate their rows again. Both must agree with whole numbers, which are exact.
+/// Frames with many rows keep totals, and short ones aggregate their rows again. Both must agree
+/// with whole numbers, which are exact.
 #[test]
 fn long_frames_of_floats_forget_the_rows_that_have_left() {
     for frame in [

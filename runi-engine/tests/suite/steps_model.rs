@@ -281,7 +281,8 @@ proptest! {
 
     #[test]
     fn steps_and_model_give_the_same_result(step in steps(), rows in rows()) {
-        // The model must not divide `i64::MIN` by -1: that is an overflow error in the engine, but a panic here.
+        // The model must not divide `i64::MIN` by -1: that is an overflow error in the engine, but
+        // a panic here.
         prop_assume!(rows.iter().all(|row| row.b != Some(-1) || row.a != Some(i64::MIN)));
         let overflows = |act: &Act| matches!(act, Act::Assign(targets) if targets.iter().any(|(target, number)| *target == 'b' && NUMBERS[*number].0 != "null"));
         prop_assume!(!step.acts.iter().any(overflows) || rows.iter().all(|row| row.a != Some(i64::MIN)));

@@ -51,7 +51,8 @@ pub struct ParsedColumn {
     pub failures: Option<BooleanBuffer>,
 }
 
-/// One bit per row. Allocated when the first bit is set, because most columns have no nulls and no failures.
+/// One bit per row. Allocated when the first bit is set, because most columns have no nulls and no
+/// failures.
 #[derive(Debug)]
 pub(crate) struct RowBits {
     rows: usize,
@@ -265,7 +266,8 @@ fn boolean(cells: &ColumnCells<'_>) -> ParsedColumn {
     }
 }
 
-/// Every cell is a text. The texts are copied to one buffer, so that Arrow checks them together and not one by one.
+/// Every cell is a text. The texts are copied to one buffer, so that Arrow checks them together and
+/// not one by one.
 fn text(cells: &ColumnCells<'_>) -> Result<ParsedColumn, StorageError> {
     let mut texts: Vec<u8> =
         Vec::with_capacity(cells.iter().map(|cell| cell.bytes(cells.data).len()).sum());
@@ -315,7 +317,8 @@ fn binary(cells: &ColumnCells<'_>) -> ParsedColumn {
     }
 }
 
-/// Builds a column of the type `json`. A cell of a JSON record is the value itself, and any other cell contains the text of a value.
+/// Builds a column of the type `json`. A cell of a JSON record is the value itself, and any other
+/// cell contains the text of a value.
 fn json(cells: &ColumnCells<'_>) -> ParsedColumn {
     let (mut texts, mut failures) = (
         StringViewBuilder::with_capacity(cells.rows),

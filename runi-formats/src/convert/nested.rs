@@ -1,7 +1,8 @@
-//! Reads lists, structs and maps from JSON text: a value of a JSON record, or a CSV cell that contains JSON.
+//! Reads lists, structs and maps from JSON text: a value of a JSON record, or a CSV cell that
+//! contains JSON.
 //!
-//! Collects the parts of all rows first, and then builds each kind of part as one column. If one part cannot be converted to its type, the
-//! whole cell is a failure.
+//! Collects the parts of all rows first, and then builds each kind of part as one column. If one
+//! part cannot be converted to its type, the whole cell is a failure.
 
 use super::{ColumnCells, ParsedColumn, RowBits};
 use arrow::array::{Array, ArrayRef, BooleanArray, ListArray, MapArray, StructArray};
@@ -68,7 +69,8 @@ pub(crate) fn build(ty: &DataType, cells: &ColumnCells<'_>) -> Result<ParsedColu
     Ok(ParsedColumn { array, failures })
 }
 
-/// Types with more levels are read with the positions of all brackets. Otherwise, each level would scan the text of all levels below it.
+/// Types with more levels are read with the positions of all brackets. Otherwise, each level would
+/// scan the text of all levels below it.
 const SHALLOW: usize = 3;
 
 /// The number of levels of a type.
@@ -164,7 +166,8 @@ impl<'a> NestedBuilder<'a> {
         }
     }
 
-    /// Returns a scanner if the part starts with `bracket`. Otherwise the part becomes null, and its row a failure unless it already was null.
+    /// Returns a scanner if the part starts with `bracket`. Otherwise the part becomes null, and
+    /// its row a failure unless it already was null.
     fn open(&mut self, cell: CellSpan, bracket: u8, owner: u32) -> Option<JsonScanner<'a>> {
         let bytes = cell.bytes(self.cells.data);
         if cell.kind() == CellKind::Nested && bytes.first() == Some(&bracket) {
@@ -314,7 +317,8 @@ impl<'a> NestedBuilder<'a> {
 
         let keys = self.parts(key.data_type(), &keys, &entry_owners)?;
         let values = self.parts(value.data_type(), &values, &entry_owners)?;
-        // Keys that could not be converted are null. A map cannot contain null keys, so remove them. Their rows are failures anyway.
+        // Keys that could not be converted are null. A map cannot contain null keys, so remove
+        // them. Their rows are failures anyway.
         let (keys, values, offsets) = if keys.null_count() == 0 {
             (keys, values, offsets)
         } else {

@@ -1,4 +1,5 @@
-//! Converts text to values. The conversions never round or truncate: they return `None` if the type cannot represent the exact value.
+//! Converts text to values. The conversions never round or truncate: they return `None` if the type
+//! cannot represent the exact value.
 
 use chrono::{NaiveDate, TimeZone};
 use chrono_tz::Tz;
@@ -58,7 +59,8 @@ pub(crate) fn float<T: lexical_core::FromLexical + Copy>(
     (is_finite(value) || !bytes.iter().any(u8::is_ascii_digit)).then_some(value)
 }
 
-/// Accepts `true`, `t`, `yes`, `y` and `1`, `false`, `f`, `no`, `n` and `0`, in upper and lower case.
+/// Accepts `true`, `t`, `yes`, `y` and `1`, `false`, `f`, `no`, `n` and `0`, in upper and lower
+/// case.
 pub(crate) fn boolean(bytes: &[u8]) -> Option<bool> {
     let is = |words: &[&str]| {
         words
@@ -278,11 +280,12 @@ fn offset(bytes: &[u8]) -> Option<i32> {
     (hours < 24 && minutes < 60).then_some(sign * (hours * 3600 + minutes * 60) as i32)
 }
 
-/// Parses an ISO 8601 timestamp, such as `2026-01-02` or `2026-01-02T03:04:05.678+01:00`. A space may replace the `T`. Returns the time
-/// since 1970 in units of 1/`per_second` seconds.
+/// Parses an ISO 8601 timestamp, such as `2026-01-02` or `2026-01-02T03:04:05.678+01:00`. A space
+/// may replace the `T`. Returns the time since 1970 in units of 1/`per_second` seconds.
 ///
-/// Text without an offset is a local time in the zone of the field. It is invalid if a clock change skips or repeats this hour. A field
-/// without a zone accepts only the offset UTC, because any other offset would change the local time.
+/// Text without an offset is a local time in the zone of the field. It is invalid if a clock change
+/// skips or repeats this hour. A field without a zone accepts only the offset UTC, because any
+/// other offset would change the local time.
 #[inline]
 pub(crate) fn timestamp(bytes: &[u8], zone: ParsedZone, per_second: i64) -> Option<i64> {
     let (day, rest) = split_date(bytes)?;
@@ -313,7 +316,8 @@ pub(crate) fn timestamp(bytes: &[u8], zone: ParsedZone, per_second: i64) -> Opti
         .checked_add(fraction / unit)
 }
 
-/// The offset at a local time, given in seconds since 1970. `None` if a clock change skips or repeats this time.
+/// The offset at a local time, given in seconds since 1970. `None` if a clock change skips or
+/// repeats this time.
 fn offset_at(wall: i64, tz: Tz) -> Option<i32> {
     let epoch = NaiveDate::from_ymd_opt(1970, 1, 1)?.and_hms_opt(0, 0, 0)?;
     let naive = epoch.checked_add_signed(chrono::TimeDelta::try_seconds(wall)?)?;
@@ -325,8 +329,8 @@ pub(crate) fn hex(bytes: &[u8]) -> Option<Vec<u8>> {
     hex::decode(bytes).ok()
 }
 
-/// Returns a number literal times `10^scale`, rounded down, and whether this is exact. Numbers that are too large become the largest or
-/// smallest possible value.
+/// Returns a number literal times `10^scale`, rounded down, and whether this is exact. Numbers that
+/// are too large become the largest or smallest possible value.
 pub fn scaled_number(text: &str, scale: i32) -> Option<(i128, bool)> {
     let (digits, exponent) = match text.find(['e', 'E']) {
         Some(at) => (text.get(..at)?, text.get(at + 1..)?.parse::<i32>().ok()?),

@@ -90,7 +90,8 @@ impl CsvFormat {
 
     /// Splits a record that may contain quotes. Returns the number of cells.
     ///
-    /// After a closing quote, the next byte is a delimiter: the framer has found all other records to be malformed.
+    /// After a closing quote, the next byte is a delimiter: the framer has found all other records
+    /// to be malformed.
     fn quoted(
         &self,
         data: &[u8],

@@ -1,6 +1,8 @@
-//! Writes CSV and other delimited text. Cells are only quoted if necessary, for example because readers would take them for null.
+//! Writes CSV and other delimited text. Cells are only quoted if necessary, for example because
+//! readers would take them for null.
 //!
-//! In a file with one column, null is an empty line, as in PostgreSQL and DuckDB. So an empty text is always quoted there.
+//! In a file with one column, null is an empty line, as in PostgreSQL and DuckDB. So an empty text
+//! is always quoted there.
 
 use super::charset::Charset;
 use crate::encode::cell_text::{CellTexts, PLAIN};

@@ -1,4 +1,5 @@
-//! Combines batches to blocks of a fixed size. So the bytes of a file depend only on its rows and not on the size of the batches.
+//! Combines batches to blocks of a fixed size. So the bytes of a file depend only on its rows and
+//! not on the size of the batches.
 
 use super::EncodeError;
 use arrow::array::{Array, ArrayRef};
@@ -6,7 +7,8 @@ use arrow::compute::{cast, concat};
 use arrow::datatypes::DataType;
 use runi_io::batches::weigh;
 
-/// The number of rows in a block: large enough for one task per column, but small enough for the CPU cache.
+/// The number of rows in a block: large enough for one task per column, but small enough for the
+/// CPU cache.
 pub(crate) const BLOCK_ROWS: usize = 64 * 1024;
 
 /// Blocks with very wide rows end earlier, to limit the memory. See [`weigh`].

@@ -1,4 +1,5 @@
-//! Cells as text, in the format of Arrow. Numbers, booleans, dates and timestamps have a way of their own, which is several times faster.
+//! Cells as text, in the format of Arrow. Numbers, booleans, dates and timestamps have a way of
+//! their own, which is several times faster.
 
 use super::EncodeError;
 use arrow::array::{
@@ -63,7 +64,8 @@ impl<'a> CellTexts<'a> {
         matches!(self, Self::Shown(Some(_), _))
     }
 
-    /// Adds the text of a cell to `text`. The cell must not be null. Returns `false` if it has none.
+    /// Adds the text of a cell to `text`. The cell must not be null. Returns `false` if it has
+    /// none.
     pub(crate) fn write(&mut self, row: usize, text: &mut Vec<u8>) -> bool {
         match self {
             Self::Text(values) => text.extend_from_slice(values.value(row).as_bytes()),
@@ -187,7 +189,8 @@ fn decimal(value: i128, scale: usize, text: &mut Vec<u8>) {
     }
 }
 
-/// Writes a date, and with a `suffix` also the time. Returns `false` for years that do not have four digits.
+/// Writes a date, and with a `suffix` also the time. Returns `false` for years that do not have
+/// four digits.
 fn time(seconds: i64, nanoseconds: i64, text: &mut Vec<u8>, suffix: Option<&[u8]>) -> bool {
     let (year, month, day) = calendar::date(seconds.div_euclid(86_400));
     let Some(year) = u32::try_from(year).ok().filter(|year| *year < 10_000) else {

@@ -1,4 +1,5 @@
-//! Converts columns to types that other tools can read. Many do not support string views, dictionaries or unsigned integers.
+//! Converts columns to types that other tools can read. Many do not support string views,
+//! dictionaries or unsigned integers.
 
 use super::EncodeError;
 use arrow::array::{Array, ArrayRef, RecordBatch};
@@ -59,7 +60,8 @@ fn parquet_type(ty: &DataType) -> Option<DataType> {
     }
 }
 
-/// The type that a sink writes instead of `ty`, if its format lacks this one. `None` for lists, structs and maps.
+/// The type that a sink writes instead of `ty`, if its format lacks this one. `None` for lists,
+/// structs and maps.
 pub(crate) fn substitute(format: &StorageFormat, ty: &DataType) -> Option<DataType> {
     match format {
         StorageFormat::Parquet { .. } => parquet_type(ty),
@@ -81,7 +83,8 @@ pub fn delta_fields(schema: &SchemaRef) -> Result<Vec<FieldRef>, DeltaColumnErro
         .collect()
 }
 
-/// Delta has no unsigned integers and no times of day, and all of its timestamps are in microseconds.
+/// Delta has no unsigned integers and no times of day, and all of its timestamps are in
+/// microseconds.
 fn delta_type(ty: &DataType) -> Result<Option<DataType>, DeltaTypeError> {
     match ty {
         DataType::UInt8 => Ok(Some(DataType::Int16)),

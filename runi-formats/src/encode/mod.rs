@@ -62,7 +62,8 @@ impl EncodeError {
         }
     }
 
-    /// Libraries box the errors of the operating system. Unbox them, so that a full disk is reported as an I/O error.
+    /// Libraries box the errors of the operating system. Unbox them, so that a full disk is
+    /// reported as an I/O error.
     fn from_source(source: Box<dyn Error + Send + Sync>) -> Self {
         match source.downcast::<io::Error>() {
             Ok(error) => Self::Io(*error),

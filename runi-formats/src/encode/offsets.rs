@@ -1,6 +1,8 @@
-//! Old times in text: before time zones had whole minutes, the offset of Paris was 9 minutes and 21 seconds.
+//! Old times in text: before time zones had whole minutes, the offset of Paris was 9 minutes and 21
+//! seconds.
 //!
-//! An offset in ISO 8601 has no seconds, so it is rounded. The local time must be rounded with it. Otherwise the text would mean another time.
+//! An offset in ISO 8601 has no seconds, so it is rounded. The local time must be rounded with it.
+//! Otherwise the text would mean another time.
 
 use arrow::array::{ArrayRef, AsArray, Int64Array};
 use arrow::compute::{cast, min};

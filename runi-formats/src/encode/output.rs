@@ -26,7 +26,8 @@ pub struct HashingOutput {
     sync: BackgroundSync,
 }
 
-/// Syncs a large file while it is written, so that the last sync does not have to wait for all of its bytes.
+/// Syncs a large file while it is written, so that the last sync does not have to wait for all of
+/// its bytes.
 #[derive(Default)]
 struct BackgroundSync {
     /// The length of the file when the last sync started.
@@ -57,7 +58,8 @@ impl BackgroundSync {
         Ok(())
     }
 
-    /// Waits for the running sync. The system reports an error only to one sync, so it must not be ignored.
+    /// Waits for the running sync. The system reports an error only to one sync, so it must not be
+    /// ignored.
     fn wait(&mut self) -> io::Result<()> {
         match self.running.take().map(JoinHandle::join) {
             None => Ok(()),

@@ -1,6 +1,7 @@
 //! The messages of Arrow IPC: batches and dictionaries.
 //!
-//! A message is decompressed as a whole, and a small file can contain a very large one. So its size is checked before.
+//! A message is decompressed as a whole, and a small file can contain a very large one. So its size
+//! is checked before.
 
 use arrow::buffer::Buffer;
 use arrow::error::ArrowError;
@@ -9,7 +10,8 @@ use std::io::Read;
 
 /// The maximum size of a decompressed message.
 const MAX_BYTES: i64 = 1 << 30;
-/// The maximum size of the metadata of a message. In other files, the bytes at this position can be any number.
+/// The maximum size of the metadata of a message. In other files, the bytes at this position can be
+/// any number.
 const MAX_METADATA: u32 = 1 << 28;
 
 /// Parses the start of a message. Since Arrow 0.15, the bytes `FF FF FF FF` come before its length.
@@ -46,7 +48,8 @@ pub(crate) fn check_size(bytes: &[u8], body: usize) -> Result<(), ArrowError> {
     let Some(batch) = batch.filter(|batch| batch.compression().is_some()) else {
         return Ok(());
     };
-    // Each compressed buffer starts with its original length. It is -1 if the buffer is not compressed.
+    // Each compressed buffer starts with its original length. It is -1 if the buffer is not
+    // compressed.
     let length = |buffer: &arrow::ipc::Buffer| {
         // An empty buffer has no length, and may start where the next one does.
         let start = usize::try_from(buffer.offset())

@@ -1,4 +1,5 @@
-//! Reads Arrow IPC. Batches of the file format are decoded in parallel. The stream format can only be read in order.
+//! Reads Arrow IPC. Batches of the file format are decoded in parallel. The stream format can only
+//! be read in order.
 
 use super::messages::{check_size, message, next_message};
 use crate::detect::explain_file;
@@ -210,7 +211,8 @@ pub(crate) fn stream_schema(bytes: &[u8]) -> Option<Schema> {
     guarded("", "", || Ok(first_schema(bytes).ok())).ok()?
 }
 
-/// The batches of a stream in memory. `None` if it is invalid. It stops after the batch with which their size exceeds `limit`.
+/// The batches of a stream in memory. `None` if it is invalid. It stops after the batch with which
+/// their size exceeds `limit`.
 pub(crate) fn read_stream(bytes: &[u8], limit: u64) -> Option<Vec<RecordBatch>> {
     let read = || {
         let (mut stream, mut batches, mut size) = (IpcStream::new(bytes), Vec::new(), 0_u64);

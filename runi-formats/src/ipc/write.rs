@@ -1,4 +1,5 @@
-//! Writes Arrow IPC files. They are compressed with LZ4, because all Arrow implementations support it.
+//! Writes Arrow IPC files. They are compressed with LZ4, because all Arrow implementations support
+//! it.
 
 use crate::encode::block::{BlockBuffer, BlockColumns, join};
 use crate::encode::columns::schema_of;

@@ -1,6 +1,7 @@
 //! Finds keys that are not in the contract, in every record of a file.
 //!
-//! The first records of a file determine its drift before the run. This finds the keys that occur later.
+//! The first records of a file determine its drift before the run. This finds the keys that occur
+//! later.
 
 use crate::text::RecordRejection;
 use runi_io::redaction::HIDDEN;
@@ -21,7 +22,8 @@ pub(crate) struct ExtraKeys {
     /// Whether the names may be sensitive values.
     hides_names: bool,
     found: Mutex<BTreeSet<String>>,
-    /// Whether no more names are stored. Some data sets use values as keys, so there can be any number of them.
+    /// Whether no more names are stored. Some data sets use values as keys, so there can be any
+    /// number of them.
     is_full: AtomicBool,
 }
 

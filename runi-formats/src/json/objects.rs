@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 type OpenedJson = (SchemaRef, Arc<dyn TextFormat>, Vec<SchemaDrift>);
 
-/// The schema, the format and the drift of objects that start with `head`. The fields in `elsewhere` do not come from the objects.
+/// The schema, the format and the drift of objects that start with `head`. The fields in
+/// `elsewhere` do not come from the objects.
 ///
 /// # Errors
 /// When the contract does not allow the drift.

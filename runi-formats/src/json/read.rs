@@ -1,8 +1,11 @@
-//! Reads JSON lines: one object per line. Arrays and documents are converted to lines while they are read.
+//! Reads JSON lines: one object per line. Arrays and documents are converted to lines while they
+//! are read.
 //!
-//! A JSON file has no header, so the first 100 records of each file determine its drift before the run: an unknown key, or a required field
-//! that is missing in all of them. Unknown keys of later records are found while they are read. Any record may omit an optional field. The
-//! order of the keys does not matter. The same records decide whether a field comes from the name of a directory.
+//! A JSON file has no header, so the first 100 records of each file determine its drift before the
+//! run: an unknown key, or a required field that is missing in all of them. Unknown keys of later
+//! records are found while they are read. Any record may omit an optional field. The order of the
+//! keys does not matter. The same records decide whether a field comes from the name of a
+//! directory.
 
 use super::extra::ExtraKeys;
 use super::records::{JsonFormat, JsonKey, JsonKeys};
@@ -20,7 +23,8 @@ use runi_io::source::{
 use runi_model::contract::Contract;
 use std::sync::Arc;
 
-/// The number of records per file or topic that determine the drift and, without a contract, the schema.
+/// The number of records per file or topic that determine the drift and, without a contract, the
+/// schema.
 pub const SAMPLE: usize = 100;
 
 /// # Errors
@@ -108,8 +112,8 @@ fn first_records(
             file.with_reading(|reading| reading.shape.root = Some(Vec::new()))
         }
         b"{" if line(1).starts_with(b"\"") => {
-            let message = "has an object over several lines; name the array of the records, such as `root=\"data.items\"`, or write \
-                           `root=\"$\"` if each object is a record";
+            let message = "has an object over several lines; name the array of the records, such \
+                 as `root=\"data.items\"`, or write `root=\"$\"` if each object is a record";
             return Err(spec.bad_input(&file.name, message));
         }
         _ => return Ok((file, lines)),
@@ -257,7 +261,8 @@ pub(super) fn differences(
     }
     found.extend(drift::extra(extra));
 
-    // The rules handle single records without the field. If it is missing in 100 records, the file probably has another schema.
+    // The rules handle single records without the field. If it is missing in 100 records, the file
+    // probably has another schema.
     if sample.objects >= SAMPLE {
         let missing = contract
             .fields

@@ -1,13 +1,16 @@
-//! Decides for each column of a Parquet file whether a dictionary and compression are worth their time.
+//! Decides for each column of a Parquet file whether a dictionary and compression are worth their
+//! time.
 //!
-//! The decisions depend only on the previous row groups. So the same rows always result in the same bytes.
+//! The decisions depend only on the previous row groups. So the same rows always result in the same
+//! bytes.
 
 use parquet::basic::{Compression, Encoding, PageType};
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::properties::WriterPropertiesBuilder;
 use parquet::schema::types::{ColumnPath, SchemaDescriptor};
 
-/// After this number of row groups, all columns get the default settings again, because the rest of the data may be different.
+/// After this number of row groups, all columns get the default settings again, because the rest of
+/// the data may be different.
 const GROUPS: usize = 32;
 
 /// Smaller columns do not matter.
@@ -37,7 +40,8 @@ impl ColumnSettings {
         )
     }
 
-    /// Learns from the columns of the row group before row group `next`. Returns whether a setting has changed.
+    /// Learns from the columns of the row group before row group `next`. Returns whether a setting
+    /// has changed.
     pub(crate) fn learn(&mut self, next: usize, written: &[ColumnChunkMetaData]) -> bool {
         let mut is_changed = false;
         for ((_, settings), chunk) in self.0.iter_mut().zip(written) {
@@ -62,7 +66,8 @@ impl ColumnSettings {
         is_changed
     }
 
-    /// Starts without the dictionaries that an earlier file with the same rows did not have, or has given up.
+    /// Starts without the dictionaries that an earlier file with the same rows did not have, or has
+    /// given up.
     pub(crate) fn learn_from(&mut self, earlier: &[ColumnChunkMetaData]) {
         for (path, settings) in &mut self.0 {
             let has_plain_pages = |chunk: &ColumnChunkMetaData| {

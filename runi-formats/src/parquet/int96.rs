@@ -1,4 +1,5 @@
-//! Spark, Hive and Impala store timestamps in Parquet as INT96. The library reads them as nanoseconds, which overflow after the year 2262.
+//! Spark, Hive and Impala store timestamps in Parquet as INT96. The library reads them as
+//! nanoseconds, which overflow after the year 2262.
 
 use arrow::datatypes::{DataType, FieldRef, Schema, TimeUnit};
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};

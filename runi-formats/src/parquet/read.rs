@@ -49,7 +49,8 @@ pub(crate) fn open(
     })
 }
 
-/// Reads the footer of a file. Text and binary columns become Arrow views, because the engine uses them everywhere.
+/// Reads the footer of a file. Text and binary columns become Arrow views, because the engine uses
+/// them everywhere.
 pub fn read_footer(
     spec: &SourceSpec<'_>,
     file: &DataFile,
@@ -60,7 +61,8 @@ pub fn read_footer(
             Some(key) if is_encrypted(&open) => {
                 let reference = key.reference();
                 format!(
-                    "cannot be decrypted with `{reference}`: it was written with another key, or changed; name its key with `encryption_key=`"
+                    "cannot be decrypted with `{reference}`: it was written with another key, or \
+                     changed; name its key with `encryption_key=`"
                 )
             }
             _ => explain_file(spec, file)
@@ -122,7 +124,8 @@ fn check_columns(
     {
         if matches!(crypto, ColumnCryptoMetaData::ENCRYPTION_WITH_COLUMN_KEY(_)) {
             let problem = format!(
-                "has a key of its own for `{column}`, which is not supported; write it with one key for all columns"
+                "has a key of its own for `{column}`, which is not supported; write it with one \
+                 key for all columns"
             );
             return Err(spec.bad_input(&file.name, problem));
         }
@@ -328,7 +331,8 @@ impl SourceReader for ParquetReader {
             return Ok(files);
         };
 
-        // The digest depends only on the content. The names of the files change when a run writes the same rows again.
+        // The digest depends only on the content. The names of the files change when a run writes
+        // the same rows again.
         let mut digests: Vec<&str> = files.iter().map(|file| file.digest.as_str()).collect();
         digests.sort_unstable();
         let digest = if let [one] = digests.as_slice() {

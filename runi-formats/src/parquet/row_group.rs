@@ -1,7 +1,8 @@
 //! Reads a row group in batches, which several workers can process.
 //!
-//! All batches of a column come from the same reader, so each page is read and decompressed only once. Every column has its own reader.
-//! While one worker reads a column, others can read the next ones.
+//! All batches of a column come from the same reader, so each page is read and decompressed only
+//! once. Every column has its own reader. While one worker reads a column, others can read the next
+//! ones.
 
 use super::read::ParquetFile;
 use crate::typed::TypedPiece;
@@ -81,7 +82,8 @@ impl RowGroup {
         batch * self.batch_rows..((batch + 1) * self.batch_rows).min(self.rows)
     }
 
-    /// One batch as a piece of its source. `number` is the number of its first row in the file, from 1. Each batch can be read once.
+    /// One batch as a piece of its source. `number` is the number of its first row in the file,
+    /// from 1. Each batch can be read once.
     pub(crate) fn piece(self: Arc<Self>, batch: usize, seq: u64, number: u64) -> TypedPiece {
         let (typed, max_rows) = (Arc::clone(&self.file.typed), self.batch_rows);
         let mut unread = Some(self);

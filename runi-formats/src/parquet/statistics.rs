@@ -8,8 +8,9 @@ use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
 
 pub struct ColumnStatistics {
     pub nulls: u64,
-    /// The lowest and the highest value of each row group with values. Long texts are cut off, so that the lowest one may be lower, and the
-    /// highest one higher. Empty for types without bounds, such as floats, because bounds ignore `NaN`.
+    /// The lowest and the highest value of each row group with values. Long texts are cut off, so
+    /// that the lowest one may be lower, and the highest one higher. Empty for types without
+    /// bounds, such as floats, because bounds ignore `NaN`.
     pub extremes: ArrayRef,
 }
 

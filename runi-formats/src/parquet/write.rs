@@ -27,13 +27,15 @@ const GROUP_ROWS: usize = 16 * crate::encode::block::BLOCK_ROWS;
 /// A row group ends earlier at this encoded size, because it is kept in memory until it ends.
 const GROUP_BYTES: usize = 24 * 1024 * 1024;
 
-/// This does not contain the version, so that a new release of Runi does not change the bytes of unchanged outputs.
+/// This does not contain the version, so that a new release of Runi does not change the bytes of
+/// unchanged outputs.
 const CREATED_BY: &str = "runi";
 
 pub struct ParquetEncoder {
     writer: SerializedFileWriter<HashingOutput>,
     factory: ArrowRowGroupWriterFactory,
-    /// `None` if the file is encrypted: new settings need another writer, whose columns do not belong to this file.
+    /// `None` if the file is encrypted: new settings need another writer, whose columns do not
+    /// belong to this file.
     settings: Option<ColumnSettings>,
     schema: SchemaRef,
     blocks: BlockBuffer,
@@ -201,7 +203,8 @@ fn open<W: Write + Send>(
     ArrowWriter::try_new_with_options(output, Arc::clone(schema), options)?.into_serialized_writer()
 }
 
-/// Gives columns with JSON the logical type of that name. The library does it only with a cargo feature that DataFusion does not use.
+/// Gives columns with JSON the logical type of that name. The library does it only with a cargo
+/// feature that DataFusion does not use.
 fn with_json_types(schema: &SchemaRef) -> Result<SchemaDescriptor, ParquetError> {
     let plain = ArrowSchemaConverter::new().convert(schema)?;
     let column = |(column, field): (&Arc<Type>, &FieldRef)| {

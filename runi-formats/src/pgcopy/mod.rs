@@ -1,4 +1,5 @@
-//! The binary format of PostgreSQL's [`COPY`](https://www.postgresql.org/docs/current/sql-copy.html).
+//! The binary format of PostgreSQL's
+//! [`COPY`](https://www.postgresql.org/docs/current/sql-copy.html).
 
 pub(crate) mod read;
 pub(crate) mod value;

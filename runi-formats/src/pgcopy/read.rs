@@ -1,6 +1,8 @@
-//! Reads rows in the binary format of PostgreSQL's `copy`: the number of values, and the length and the bytes of each.
+//! Reads rows in the binary format of PostgreSQL's `copy`: the number of values, and the length and
+//! the bytes of each.
 //!
-//! Most values are texts, as in a CSV file. Those of some types are not, because this is faster for both sides ([`CopyEncoding`]).
+//! Most values are texts, as in a CSV file. Those of some types are not, because this is faster for
+//! both sides ([`CopyEncoding`]).
 
 use super::value::CopyEncoding;
 use crate::path_columns::PathValues;

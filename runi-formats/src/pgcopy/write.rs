@@ -1,4 +1,5 @@
-//! Writes rows in the binary format of PostgreSQL's `copy`, which the server reads in half the time of CSV.
+//! Writes rows in the binary format of PostgreSQL's `copy`, which the server reads in half the time
+//! of CSV.
 
 use crate::encode::{EncodeError, EncodedFile, FileEncoder, HashingOutput};
 use arrow::array::{
@@ -15,7 +16,8 @@ use std::io::Write as _;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum CopyValueError {
     #[error(
-        "a text has a zero byte, which PostgreSQL cannot store; remove it in a step, or quarantine such rows with a rule"
+        "a text has a zero byte, which PostgreSQL cannot store; remove it in a step, or \
+         quarantine such rows with a rule"
     )]
     ZeroByte,
     #[error("PostgreSQL has no time that early")]

@@ -1,5 +1,6 @@
-//! Rows that a plugin has returned, as a source. They wait in an encrypted file, and are then read like Arrow files. So the rules for drift
-//! and for cells that do not fit their contract are the same.
+//! Rows that a plugin has returned, as a source. They wait in an encrypted file, and are then read
+//! like Arrow files. So the rules for drift and for cells that do not fit their contract are the
+//! same.
 
 use super::rows::decode;
 use crate::ipc::read::open as open_arrow;
@@ -68,7 +69,8 @@ impl PluginPages {
         Ok(rows)
     }
 
-    /// `inputs` are what the plugin has made the pages from. Their names are those of the pages, and their records are counted later.
+    /// `inputs` are what the plugin has made the pages from. Their names are those of the pages,
+    /// and their records are counted later.
     pub fn open(
         self: &Arc<Self>,
         spec: &SourceSpec<'_>,

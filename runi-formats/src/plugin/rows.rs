@@ -51,7 +51,8 @@ pub fn encode(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
     writer.into_inner()
 }
 
-/// All rows of a result. A few bytes can describe billions of values, so `memory` limits what they would need in the engine.
+/// All rows of a result. A few bytes can describe billions of values, so `memory` limits what they
+/// would need in the engine.
 pub fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, PluginFailure> {
     let invalid = || wrong("something else than a stream of Arrow IPC");
     let schema = Arc::new(stream_schema(bytes).ok_or_else(invalid)?);
@@ -91,7 +92,8 @@ pub fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, PluginFailure> {
     }
 }
 
-/// Whether each value has bytes of its own. With views, dictionaries and runs, many values can share a large one.
+/// Whether each value has bytes of its own. With views, dictionaries and runs, many values can
+/// share a large one.
 fn is_plain(ty: &ArrowType) -> bool {
     use ArrowType::{
         BinaryView, Dictionary, FixedSizeList, LargeList, LargeListView, List, ListView, Map,
@@ -116,7 +118,8 @@ fn values_in(data: &ArrayData) -> u64 {
         .fold(data.len() as u64, u64::saturating_add)
 }
 
-/// Whether a cast gives values their declared type. Numbers in SQL and in Python have few types, so they fit others if their values do.
+/// Whether a cast gives values their declared type. Numbers in SQL and in Python have few types, so
+/// they fit others if their values do.
 pub fn fits(found: &DataType, declared: &DataType) -> bool {
     match (found, declared) {
         (DataType::Null, _) => true,

@@ -1,4 +1,5 @@
-//! Writes the format of a plugin. It gets all rows at once, so the file does not depend on how they were divided into batches.
+//! Writes the format of a plugin. It gets all rows at once, so the file does not depend on how they
+//! were divided into batches.
 
 use super::read::plugin_options;
 use super::rows;

@@ -24,7 +24,8 @@ impl Transcoder {
         }
     }
 
-    /// Converts the next bytes of a file. A byte order mark takes precedence over the name of the encoding.
+    /// Converts the next bytes of a file. A byte order mark takes precedence over the name of the
+    /// encoding.
     pub(super) fn decode(&mut self, mut bytes: &[u8], is_last: bool) -> Vec<u8> {
         let decoder = self
             .decoder
@@ -49,7 +50,8 @@ impl Transcoder {
     }
 }
 
-/// The byte order of UTF-16 without a mark. In any script, delimiters, digits and line ends have a zero byte.
+/// The byte order of UTF-16 without a mark. In any script, delimiters, digits and line ends have a
+/// zero byte.
 fn byte_order(start: &[u8]) -> Option<&'static Encoding> {
     let zeros = |from: usize| {
         start
@@ -74,7 +76,8 @@ pub struct DetectedText {
     pub start: Vec<u8>,
 }
 
-/// Recognizes UTF-8 and UTF-16. It assumes Windows-1252 for any other text, because the bytes do not tell one code page from another.
+/// Recognizes UTF-8 and UTF-16. It assumes Windows-1252 for any other text, because the bytes do
+/// not tell one code page from another.
 ///
 /// # Errors
 /// When the file cannot be opened.

@@ -1,7 +1,7 @@
 //! Writes each record of a JSON document on a line of its own, in constant memory.
 //!
-//! Only the arrays and objects on the way to the root are parsed. In all other values, brackets and quotes are only counted: the reader of
-//! JSON lines checks each record later, in parallel.
+//! Only the arrays and objects on the way to the root are parsed. In all other values, brackets and
+//! quotes are only counted: the reader of JSON lines checks each record later, in parallel.
 
 /// Why a document cannot be split into records. The message follows the name of the file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

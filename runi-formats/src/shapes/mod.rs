@@ -1,12 +1,13 @@
-//! Reads files that differ from the default: CSV or JSON lines in UTF-8, with values as in ISO 8601 and SQL.
+//! Reads files that differ from the default: CSV or JSON lines in UTF-8, with values as in ISO 8601
+//! and SQL.
 //!
 //! ```text
 //! stored bytes → decompress → encoding → skip → items → records → cells → notation → values
 //!                           → sheet ──────────────────↗
 //! ```
 //!
-//! A `Conversion` turns such a file into lines of UTF-8 while it is read, so the readers of text do all the rest. Other files have no
-//! `Reading`, and pass none of these steps.
+//! A `Conversion` turns such a file into lines of UTF-8 while it is read, so the readers of text do
+//! all the rest. Other files have no `Reading`, and pass none of these steps.
 
 mod encoding;
 mod items;
@@ -71,7 +72,8 @@ pub(crate) fn file_values(shape: &FileOptions, file: &DataFile) -> PathValues {
         .collect()
 }
 
-/// Those of `values` that come from [`file_values`]. They belong to a quarantined record, because a replay cannot ask the file any more.
+/// Those of `values` that come from [`file_values`]. They belong to a quarantined record, because a
+/// replay cannot ask the file any more.
 pub(crate) fn file_cells(file: &DataFile, values: &PathValues) -> Vec<RawCell> {
     let found = file
         .shape()

@@ -1,4 +1,5 @@
-//! Rewrites numbers, dates and times in the form that all sources share. The usual conversion follows, so nothing is rounded.
+//! Rewrites numbers, dates and times in the form that all sources share. The usual conversion
+//! follows, so nothing is rounded.
 
 use crate::convert::parse::{self, ParsedZone};
 use crate::convert::{ColumnCells, ParsedColumn, RowBits};
@@ -85,8 +86,8 @@ pub(crate) fn build(
     })
 }
 
-/// The text with a decimal point and without separators of thousands. `None` if a separator is in the wrong place: with a decimal comma,
-/// `1.5` must not become 15.
+/// The text with a decimal point and without separators of thousands. `None` if a separator is in
+/// the wrong place: with a decimal comma, `1.5` must not become 15.
 #[must_use]
 pub fn number(notation: &ValueNotation, text: &str) -> Option<String> {
     let (point, other) = if notation.decimal_comma {
@@ -182,8 +183,8 @@ pub fn timestamp(notation: &ValueNotation, text: &str) -> Option<String> {
         .or_else(|| typed(notation, text))
 }
 
-/// Reads `3.4.2026`, `2026/4/3`, `3-Apr-2026` or `April 3rd, 2026`, and a time after it. The order of a day and a month in digits, and the
-/// century, are never guessed.
+/// Reads `3.4.2026`, `2026/4/3`, `3-Apr-2026` or `April 3rd, 2026`, and a time after it. The order
+/// of a day and a month in digits, and the century, are never guessed.
 fn typed(notation: &ValueNotation, text: &str) -> Option<String> {
     let mut rest = Some(text).filter(|text| {
         is_typed(notation) && text.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -288,7 +289,8 @@ fn instant(notation: &ValueNotation, text: &str, zone: ParsedZone) -> Option<Str
     Some(chosen.to_utc().to_rfc3339())
 }
 
-/// Why a text is not a value of a date or a timestamp, if an argument of the source would help. It continues the sentence after the text.
+/// Why a text is not a value of a date or a timestamp, if an argument of the source would help. It
+/// continues the sentence after the text.
 pub fn notation_hint(ty: &DataType, text: &str) -> Option<&'static str> {
     let in_order = |order| {
         typed(
@@ -315,8 +317,12 @@ pub fn notation_hint(ty: &DataType, text: &str) -> Option<&'static str> {
         }
         DataType::Timestamp(_, zone) => {
             let at = |zone| parse::timestamp(text.as_bytes(), zone, parse::NANOS);
-            (at(ParsedZone::None).is_some() && at(ParsedZone::from_name(zone.as_deref())?).is_none())
-                .then_some("occurs twice or never, because the clocks were changed; `ambiguous=` and `nonexistent=` of the source decide")
+            (at(ParsedZone::None).is_some()
+                && at(ParsedZone::from_name(zone.as_deref())?).is_none())
+            .then_some(
+                "occurs twice or never, because the clocks were changed; `ambiguous=` \
+                     and `nonexistent=` of the source decide",
+            )
         }
         _ => None,
     }

@@ -15,7 +15,8 @@ pub struct DetectedSheet {
     pub remarks: Vec<String>,
 }
 
-/// Whether a text stands for an error of a cell. It is text, so that a replay also rejects it until somebody has corrected it.
+/// Whether a text stands for an error of a cell. It is text, so that a replay also rejects it until
+/// somebody has corrected it.
 pub(crate) fn is_error(text: &str) -> bool {
     let is_address = |address: &str| {
         let row = address.trim_start_matches(|c: char| c.is_ascii_uppercase());

@@ -75,7 +75,8 @@ impl SheetSample {
             && (top.own > 1 || top.columns.first() > below.columns.first())
     }
 
-    /// Whether a header has this row and the next one: it has merged names, or each row fills the gaps of the other.
+    /// Whether a header has this row and the next one: it has merged names, or each row fills the
+    /// gaps of the other.
     fn is_pair(&self, at: usize) -> bool {
         let Some([top, below]) = self.rows.get(at..at + 2) else {
             return false;
@@ -95,7 +96,8 @@ impl SheetSample {
             .iter()
             .enumerate()
             .find(|(_, row)| self.is_wide(row))?;
-        // A wide remark is narrower than the header, or has a date or a number, or an empty row ends it.
+        // A wide remark is narrower than the header, or has a date or a number, or an empty row
+        // ends it.
         let is_better = |&later: &usize| {
             let Some([above, row]) = self.rows.get(later - 1..=later) else {
                 return false;
@@ -136,7 +138,11 @@ impl SheetSample {
 
         let (row, mut remarks) = (first.number + 1, Vec::new());
         if count > 1 {
-            remarks.push(format!("the header seems to be in rows {row} and {}; if not, change `range=` and `header=`", row + 1));
+            remarks.push(format!(
+                "the header seems to be in rows {row} and {}; if not, change \
+                 `range=` and `header=`",
+                row + 1
+            ));
         } else if at > 0 || self.is_above_values(below) {
             remarks.push(format!(
                 "the header seems to be in row {row}; if not, change `range=`"
@@ -163,7 +169,8 @@ impl SheetSample {
     }
 }
 
-/// Finds the header below titles and remarks. Without a `name`, it chooses the first sheet that is not hidden.
+/// Finds the header below titles and remarks. Without a `name`, it chooses the first sheet that is
+/// not hidden.
 ///
 /// # Errors
 /// When the workbook cannot be read, or does not have the sheet.
@@ -204,7 +211,8 @@ pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, St
             let first_row = start.rows.get(at).map_or(0, |row| row.number);
             let mut remarks = start.remarks(at, count);
             remarks.extend(total.filter(|row| *row >= first_row + u32::from(count)).map(|row| {
-            format!("row {} looks like a total, but it is read as a record; end the table with `range=` or `stop_at_empty=true`", row + 1)
+            format!("row {} looks like a total, but it is read as a record; end the table with \
+                 `range=` or `stop_at_empty=true`", row + 1)
         }));
             let mut others = workbook.visible_sheets()?;
 

@@ -7,8 +7,9 @@
 //! detect          the arguments that `runi contract gen` proposes
 //! ```
 //!
-//! The rows become lines of text, so that they are converted, quarantined and replayed like those of CSV. Each row of the sheet is one line,
-//! and tabs separate its cells, which have the escapes of JSON.
+//! The rows become lines of text, so that they are converted, quarantined and replayed like those
+//! of CSV. Each row of the sheet is one line, and tabs separate its cells, which have the escapes
+//! of JSON.
 
 mod common;
 mod detect;
@@ -45,7 +46,8 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use table::SheetHeader;
 use workbook::Workbook;
 
-/// The largest workbook. It stays in memory as it is stored, because its parts are read in any order.
+/// The largest workbook. It stays in memory as it is stored, because its parts are read in any
+/// order.
 const MAX_FILE: usize = 512 << 20;
 
 /// The most bytes of text in one row.
@@ -172,8 +174,9 @@ pub(crate) fn open(
             && matched.fields.iter().all(Option::is_none)
         {
             let message = format!(
-                "has no field of the contract in its header, which ends in row {first_row}; say where the table is with `sheet=`, `range=` \
-                 and `header=`, which `runi contract gen` finds for a file"
+                "has no field of the contract in its header, which ends in row {first_row}; say \
+                 where the table is with `sheet=`, `range=` and `header=`, which \
+                 `runi contract gen` finds for a file"
             );
             return Err(spec.bad_input(&file.name, message));
         }
@@ -284,7 +287,8 @@ pub(crate) struct SheetPlan {
     columns: Vec<(u32, DataType)>,
 }
 
-/// The lines of one workbook. The parsers cannot pause, so a thread runs them. It ends when nobody waits for its lines.
+/// The lines of one workbook. The parsers cannot pause, so a thread runs them. It ends when nobody
+/// waits for its lines.
 pub(crate) struct SheetLines {
     plan: Arc<SheetPlan>,
     parts: Option<Receiver<Result<Vec<u8>, StorageError>>>,

@@ -1,6 +1,7 @@
 //! Reads the sheets of OpenDocument files as a stream.
 //!
-//! calamine does not report their merged cells, and expands all repeated cells of all sheets in memory.
+//! calamine does not report their merged cells, and expands all repeated cells of all sheets in
+//! memory.
 
 use super::value::{NO_VALUE, SheetValue};
 use super::workbook::{SheetCell, SheetRowCollector, WorkbookArchive};
@@ -14,7 +15,8 @@ use std::io::BufReader;
 /// The most bytes of values that only an attribute repeats.
 const MAX_REPEATED: usize = 256 << 20;
 
-/// Calls `each` with the events of the content, until it returns `false`. Returns whether it has got all of them.
+/// Calls `each` with the events of the content, until it returns `false`. Returns whether it has
+/// got all of them.
 fn events(
     archive: &mut WorkbookArchive,
     each: &mut dyn FnMut(Event<'_>) -> Result<bool, WorkbookError>,

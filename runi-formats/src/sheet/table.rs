@@ -109,7 +109,8 @@ pub(super) struct SheetHeader {
     pub(super) first_row: u32,
 }
 
-/// The header starts at the first row of the range that is not empty. The names in its rows are joined with spaces.
+/// The header starts at the first row of the range that is not empty. The names in its rows are
+/// joined with spaces.
 pub(super) fn header(
     workbook: &mut Workbook,
     sheet: &SheetOptions,
@@ -182,7 +183,8 @@ pub(super) fn header(
     })
 }
 
-/// Passes the lines of the table to `send`, until it returns `false`. Other rows are empty lines, so a line has the number of its row.
+/// Passes the lines of the table to `send`, until it returns `false`. Other rows are empty lines,
+/// so a line has the number of its row.
 pub(super) fn lines(
     workbook: &mut Workbook,
     plan: &SheetPlan,

@@ -8,7 +8,8 @@ use std::borrow::Cow;
 
 const DAY_MILLIS: f64 = 86_400_000.0;
 
-/// The numbers that are dates although their cell does not show them so: about the years 1927 to 2173. A year or `20260105` is outside.
+/// The numbers that are dates although their cell does not show them so: about the years 1927 to 2173.
+/// A year or `20260105` is outside.
 const SERIAL_DATES: std::ops::Range<f64> = 10_000.0..100_000.0;
 
 /// A formula that no program has calculated.
@@ -137,9 +138,11 @@ fn clock(days: f64) -> String {
     )
 }
 
-/// A sheet stores each number as a float, and shows 15 digits of it. Only a float field gets the noise behind them.
+/// A sheet stores each number as a float, and shows 15 digits of it. Only a float field gets the
+/// noise behind them.
 fn number(value: f64, ty: &DataType) -> String {
-    // Above this, a float has lost the last digits of a whole number. The exponent keeps it out of integer fields.
+    // Above this, a float has lost the last digits of a whole number. The exponent keeps it out of
+    // integer fields.
     if value.abs() >= (1_u64 << 53) as f64 {
         return format!("{value:e}");
     }

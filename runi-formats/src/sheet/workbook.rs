@@ -40,7 +40,8 @@ pub(super) enum Workbook {
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct ArchiveSurvey {
     has_merged_cells: bool,
-    /// Whether the workbook asks to be calculated when it is opened. XlsxWriter then stores 0 for each formula.
+    /// Whether the workbook asks to be calculated when it is opened. XlsxWriter then stores 0 for
+    /// each formula.
     is_not_calculated: bool,
     is_encrypted: bool,
 }
@@ -383,7 +384,8 @@ fn xls_cells(
     };
     let is_empty = |data: &Data| matches!(data, Data::String(text) if text.is_empty());
 
-    // This format cannot leave the value out, so programs that do not calculate store the empty text for each formula.
+    // This format cannot leave the value out, so programs that do not calculate store the empty
+    // text for each formula.
     let is_calculated =
         cells().any(|(position, data)| formula(position).is_some() && !is_empty(data));
 

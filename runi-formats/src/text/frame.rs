@@ -1,8 +1,10 @@
-//! Splits text into records. This is the serial part of reading text, so it only searches for line ends and quotes.
+//! Splits text into records. This is the serial part of reading text, so it only searches for line
+//! ends and quotes.
 //!
-//! A quote opens a quoted cell only at the start of a cell. Line ends in quoted cells are text. If a quote is never closed, or text follows
-//! after the closing quote, only the first line of the record is malformed, and the next line starts a new record. Otherwise, one quote could
-//! remove many rows.
+//! A quote opens a quoted cell only at the start of a cell. Line ends in quoted cells are text. If
+//! a quote is never closed, or text follows after the closing quote, only the first line of the
+//! record is malformed, and the next line starts a new record. Otherwise, one quote could remove
+//! many rows.
 
 use crate::pgcopy::read::row_end;
 use memchr::{memchr, memchr_iter, memchr2};
@@ -10,8 +12,9 @@ use memchr::{memchr, memchr_iter, memchr2};
 /// Longer records are malformed.
 pub(super) const MAX_RECORD: usize = 16 << 20;
 
-/// After a malformed record, its other lines are scanned again. If these are more bytes than the file had so far, and also more than this,
-/// quoted cells must not contain line ends. Otherwise, a file could take quadratic time.
+/// After a malformed record, its other lines are scanned again. If these are more bytes than the
+/// file had so far, and also more than this, quoted cells must not contain line ends. Otherwise, a
+/// file could take quadratic time.
 const MAX_RESCANNED: usize = 16 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +60,8 @@ pub(super) struct FramedRecords {
     /// Complete records, including malformed ones.
     pub(super) records: Vec<RecordSpan>,
     pub(super) broken: Vec<BrokenRecord>,
-    /// The end of the last record. The caller must pass the remaining bytes again, together with more data.
+    /// The end of the last record. The caller must pass the remaining bytes again, together with
+    /// more data.
     pub(super) consumed: usize,
     /// The number of line ends in these bytes.
     pub(super) lines: u64,
@@ -148,7 +152,8 @@ impl Framer {
         }
     }
 
-    /// Finds the complete records of `data[from..]`. With `eof`, the last record does not need a line end.
+    /// Finds the complete records of `data[from..]`. With `eof`, the last record does not need a
+    /// line end.
     pub(super) fn frame(&mut self, data: &[u8], from: usize, eof: bool) -> FramedRecords {
         if self.framing == Framing::Lengths {
             return by_length(data, from);
@@ -222,7 +227,8 @@ impl Framer {
         framed: &mut FramedRecords,
     ) -> usize {
         let (mut start, mut at) = (from, from);
-        // The end of the first line of a record is only searched if it is needed, and once for each record.
+        // The end of the first line of a record is only searched if it is needed, and once for each
+        // record.
         let mut first_line = None;
         let mut line_end = |start: usize| match first_line {
             Some((of, end)) if of == start => end,
@@ -335,7 +341,8 @@ struct ClosingQuote {
     ends_cell: bool,
 }
 
-/// Finds the closing quote of a cell whose text starts at `from`. `None` if there is none, or if more bytes are needed to know what follows.
+/// Finds the closing quote of a cell whose text starts at `from`. `None` if there is none, or if
+/// more bytes are needed to know what follows.
 fn closing(
     data: &[u8],
     from: usize,

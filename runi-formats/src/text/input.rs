@@ -52,7 +52,8 @@ impl Read for Decompressor {
     }
 }
 
-/// Adds the name of the compression to an error. The message is a phrase that continues the sentence after the file name.
+/// Adds the name of the compression to an error. The message is a phrase that continues the
+/// sentence after the file name.
 fn invalid(compression: &str, error: io::Error) -> io::Error {
     let message = match error.kind() {
         io::ErrorKind::Interrupted => return error,
@@ -76,14 +77,16 @@ fn invalid(compression: &str, error: io::Error) -> io::Error {
 /// Opens a text file, and decompresses it if its extension is `.gz` or `.zst`.
 ///
 /// # Errors
-/// When the file cannot be opened. If the compressed data is invalid, the reader returns [`io::ErrorKind::InvalidData`].
+/// When the file cannot be opened. If the compressed data is invalid, the reader returns
+/// [`io::ErrorKind::InvalidData`].
 pub fn decompressed(path: &Path) -> Result<Box<dyn Read>, StorageError> {
     let file = DataFile::at(path, Compression::Auto)?;
     let input = TextInput::open(&file.name, &file, &Arc::default())?;
     Ok(Box::new(input.decoder))
 }
 
-/// As [`decompressed`], but converts the file to UTF-8, and a JSON document to lines. The errors of the reader contain an [`StorageError`].
+/// As [`decompressed`], but converts the file to UTF-8, and a JSON document to lines. The errors of
+/// the reader contain an [`StorageError`].
 ///
 /// # Errors
 /// When the file cannot be opened.

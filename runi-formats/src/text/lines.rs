@@ -1,6 +1,7 @@
 //! Line numbers for the records of a piece.
 //!
-//! They are counted once, at the first invalid row, so that a piece with many invalid rows does not take quadratic time.
+//! They are counted once, at the first invalid row, so that a piece with many invalid rows does not
+//! take quadratic time.
 
 use std::sync::OnceLock;
 

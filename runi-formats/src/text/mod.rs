@@ -1,7 +1,7 @@
 //! Reads text files in order, splits them into pieces of whole records, and decodes the pieces.
 //!
-//! Only one worker at a time can split a file into pieces. The expensive work for each cell starts in [`TextFormat::split`] and runs in
-//! parallel.
+//! Only one worker at a time can split a file into pieces. The expensive work for each cell starts
+//! in [`TextFormat::split`] and runs in parallel.
 
 mod decode;
 mod frame;
@@ -79,7 +79,8 @@ pub trait TextFormat: fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// Whether records are not text. Then they have no lines, and [`TextFormat::split`] checks the texts in them.
+    /// Whether records are not text. Then they have no lines, and [`TextFormat::split`] checks the
+    /// texts in them.
     fn is_binary(&self) -> bool {
         false
     }
@@ -248,7 +249,8 @@ impl<F: TextFormat> TextReader<F> {
     ) -> Result<(Option<TextPiece<F>>, bool), StorageError> {
         let mut data = std::mem::take(&mut current.incomplete);
         loop {
-            // For a record that is longer than a piece, double the data each time. This keeps the total time linear.
+            // For a record that is longer than a piece, double the data each time. This keeps the
+            // total time linear.
             let wanted = self.chunk_bytes.max(data.len());
             let eof = current.input.append(&mut data, wanted)? < wanted;
             let from = if current.at_start {

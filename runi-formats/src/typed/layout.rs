@@ -39,7 +39,8 @@ pub struct BatchLayout {
 }
 
 impl BatchLayout {
-    /// `file` is the schema of the file. `constants` contains the partition columns, which are not in the file, as text.
+    /// `file` is the schema of the file. `constants` contains the partition columns, which are not
+    /// in the file, as text.
     ///
     /// # Errors
     /// When text cannot be converted to the type of a partition column.
@@ -175,7 +176,8 @@ fn parse(texts: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> 
     )
 }
 
-/// Casts a column. Values that the type cannot represent exactly become null. Their rows are also returned.
+/// Casts a column. Values that the type cannot represent exactly become null. Their rows are also
+/// returned.
 fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> {
     if column.data_type() == ty {
         return Ok(ParsedColumn {
@@ -211,7 +213,8 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, Storag
         (Some(before), Some(after)) => Some(&!after.inner() & before.inner()),
     };
 
-    // Arrow truncates decimals and fractions of seconds. To detect this, cast the result back and compare. Intervals cannot be cast back.
+    // Arrow truncates decimals and fractions of seconds. To detect this, cast the result back and
+    // compare. Intervals cannot be cast back.
     if column.data_type().is_primitive()
         && ty.is_primitive()
         && can_cast_types(ty, column.data_type())

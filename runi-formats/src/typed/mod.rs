@@ -1,4 +1,5 @@
-//! Reads typed formats: Parquet, Arrow IPC and Delta tables. Their columns are cast to the types of the contract if it allows this.
+//! Reads typed formats: Parquet, Arrow IPC and Delta tables. Their columns are cast to the types of
+//! the contract if it allows this.
 
 pub(crate) mod guard;
 mod layout;
@@ -50,7 +51,8 @@ impl<'a> TypedColumns<'a> {
         }
     }
 
-    /// Adds a file. Without a contract, all files must have the same columns. `None` if the scenario needs none of its rows.
+    /// Adds a file. Without a contract, all files must have the same columns. `None` if the
+    /// scenario needs none of its rows.
     pub(crate) fn add(
         &mut self,
         file: &DataFile,
@@ -116,12 +118,14 @@ impl<'a> TypedColumns<'a> {
 pub struct SourceFields {
     pub schema: SchemaRef,
     pub columns: Vec<Option<String>>,
-    /// Whether a column with texts can fill a field of any type. What plugins read often has no types, or only numbers.
+    /// Whether a column with texts can fill a field of any type. What plugins read often has no
+    /// types, or only numbers.
     parses_texts: bool,
 }
 
 impl SourceFields {
-    /// Matches the columns of a file or table with the contract. Without a contract, uses all columns.
+    /// Matches the columns of a file or table with the contract. Without a contract, uses all
+    /// columns.
     pub fn new(
         spec: &SourceSpec<'_>,
         shown: &str,
@@ -183,7 +187,8 @@ impl SourceFields {
             let Some(index) = target else { continue };
             let stored = runi_io::json::stored(schema.field(index));
             let wanted = stored.data_type();
-            // A contract must be able to read what it has written. A cell that does not fit is quarantined.
+            // A contract must be able to read what it has written. A cell that does not fit is
+            // quarantined.
             let is_loose =
                 |ty: DataType| ty == DataType::String || ty.is_numeric() && wanted.is_numeric();
             let is_untyped = parses_texts && from_arrow(column.data_type()).is_some_and(is_loose);
@@ -237,8 +242,9 @@ fn retyped(contract: &Contract, index: usize, column: &Field) -> Option<SchemaDr
     })
 }
 
-/// Whether `declared` can represent every value of `actual` without a change. Fields of a struct are matched by name. If the file does not
-/// have a field, it is null. If the contract does not have it, it is ignored.
+/// Whether `declared` can represent every value of `actual` without a change. Fields of a struct
+/// are matched by name. If the file does not have a field, it is null. If the contract does not
+/// have it, it is ignored.
 fn holds(declared: &DataType, actual: &DataType) -> bool {
     match (declared, actual) {
         // The zone only affects how a timestamp is displayed.
@@ -289,7 +295,8 @@ fn as_text(ty: &DataType) -> DataType {
     }
 }
 
-/// Describes a file for the run log. Reads the whole file again for its digest, because the readers of typed formats skip parts of it.
+/// Describes a file for the run log. Reads the whole file again for its digest, because the readers
+/// of typed formats skip parts of it.
 pub(crate) fn input_file(file: &DataFile, records: u64) -> Result<InputFile, StorageError> {
     Ok(InputFile {
         path: file.name.to_string(),
@@ -308,7 +315,8 @@ pub struct TypedFile {
 }
 
 impl TypedFile {
-    /// Converts a batch of the file to the schema of the contract. `first` is the number of its first row, from 1.
+    /// Converts a batch of the file to the schema of the contract. `first` is the number of its
+    /// first row, from 1.
     fn decode(&self, read: RecordBatch, first: u64) -> Result<DecodedBatch, StorageError> {
         let records = read.num_rows() as u64;
         let (batch, failures) = self.layout.apply(&read)?;

@@ -1,6 +1,8 @@
-//! Matches the fields of structs by name. A file may have more or fewer fields than the contract, or another order.
+//! Matches the fields of structs by name. A file may have more or fewer fields than the contract,
+//! or another order.
 //!
-//! Arrow casts structs by position. So this module first reorders the fields, and adds nulls for missing ones.
+//! Arrow casts structs by position. So this module first reorders the fields, and adds nulls for
+//! missing ones.
 
 use arrow::array::{
     Array, ArrayRef, AsArray, GenericListArray, MapArray, OffsetSizeTrait, StructArray,
@@ -46,7 +48,8 @@ fn parts(has: &Fields, wants: &Fields) -> Fields {
     wants.iter().map(part).collect()
 }
 
-/// The entries of a map. The key and the value are matched by position, because their names differ between tools.
+/// The entries of a map. The key and the value are matched by position, because their names differ
+/// between tools.
 fn entry(entries: &Field, wanted: &Field) -> Arc<Field> {
     let (DataType::Struct(has), DataType::Struct(wants)) =
         (entries.data_type(), wanted.data_type())
@@ -64,7 +67,8 @@ fn entry(entries: &Field, wanted: &Field) -> Arc<Field> {
     )
 }
 
-/// Gives the structs of a column the fields of `wanted`, in the same order. The types of the fields stay the same.
+/// Gives the structs of a column the fields of `wanted`, in the same order. The types of the fields
+/// stay the same.
 ///
 /// # Errors
 /// When Arrow cannot build the new column.

@@ -362,7 +362,8 @@ impl<'p> ResourceBuilder<'p> {
         Ok(Some(built))
     }
 
-    /// Renders a template, and first builds the resources that it names. It may fail before that, because it needs their columns.
+    /// Renders a template, and first builds the resources that it names. It may fail before that,
+    /// because it needs their columns.
     fn render(
         &mut self,
         position: usize,
@@ -431,7 +432,8 @@ impl<'p> ResourceBuilder<'p> {
         }
         self.report_values(&effects, |name| resource.line_with(name));
         if effects.asks_if_incremental {
-            let reason = "`is_incremental()` is false, so each run reads all rows; `since=` in a source reads only new ones";
+            let reason = "`is_incremental()` is false, so each run reads all rows; `since=` in a \
+                 source reads only new ones";
             self.changed(resource, &resource.line_with("is_incremental"), reason);
         }
 
@@ -508,12 +510,18 @@ impl<'p> ResourceBuilder<'p> {
                 {
                     let columns = key(resource, config, built)?;
                     keep_rows(resource, built, "merge", columns);
-                    self.changed(resource, &location, "its rows are merged by `unique_key`; a run fails if the key is null or occurs twice");
+                    self.changed(
+                        resource,
+                        &location,
+                        "its rows are merged by `unique_key`; a run fails \
+                         if the key is null or occurs twice",
+                    );
                 } else {
                     self.changed(
                         resource,
                         &location,
-                        "each run replaces all rows, so rows that have left its inputs are lost; see `mode=append`",
+                        "each run replaces all rows, so rows that have left its inputs are lost; \
+                         see `mode=append`",
                     );
                 }
             }
@@ -586,7 +594,8 @@ impl<'p> ResourceBuilder<'p> {
             }
         }
 
-        let reason = "its history starts empty; it has `valid_from` and `valid_to`, but not `dbt_scd_id` and `dbt_updated_at`";
+        let reason = "its history starts empty; it has `valid_from` and `valid_to`, but not \
+             `dbt_scd_id` and `dbt_updated_at`";
         self.changed(resource, &resource.location, reason);
         built
             .contract

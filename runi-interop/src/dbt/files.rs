@@ -1,4 +1,5 @@
-//! Reads the files of a project. Its author is not trusted, so no path and no link leads outside its directory.
+//! Reads the files of a project. Its author is not trusted, so no path and no link leads outside
+//! its directory.
 
 use super::FORMAT;
 use super::report::{DbtFindings, ImportRejection, ProjectLocation};
@@ -67,7 +68,8 @@ impl ProjectFiles {
         };
         let real = self.resolve(path).map_err(reject)?;
 
-        // A seed that is a link to `.env` or `profiles.yml` would copy passwords into the workspace.
+        // A seed that is a link to `.env` or `profiles.yml` would copy passwords into the
+        // workspace.
         if real.extension() != Path::new(path).extension() {
             return Err(reject(ProjectFileError::LinkToOtherKind {
                 path: path.to_owned(),
@@ -127,7 +129,8 @@ impl ProjectFiles {
         Ok(names)
     }
 
-    /// The paths of all files below a directory, which may be missing. `named` is the line that names the directory.
+    /// The paths of all files below a directory, which may be missing. `named` is the line that
+    /// names the directory.
     pub(super) fn below(
         &self,
         folder: &str,

@@ -1,4 +1,5 @@
-//! Finds the resources of a project, its macros, and the settings of `dbt_project.yml` and of the profile.
+//! Finds the resources of a project, its macros, and the settings of `dbt_project.yml` and of the
+//! profile.
 
 use super::files::ProjectFiles;
 use super::jinja::{self, MacroLibrary};
@@ -77,7 +78,8 @@ impl DbtResource {
         format!("{} `{}`", self.kind, self.name)
     }
 
-    /// The first line with this text, or else the first line of all. Lines of the rendered SQL are not those of the template.
+    /// The first line with this text, or else the first line of all. Lines of the rendered SQL are
+    /// not those of the template.
     pub(super) fn line_with(&self, text: &str) -> ProjectLocation {
         let text = text.to_lowercase();
         let has_text = |line: &str| {
@@ -127,11 +129,20 @@ impl DbtProject {
 
         let (target, output) = profile(&files, &settings).unzip();
         let adapter = output.as_ref().and_then(|output| text(output, "type"));
-        let dialect = options.dialect.or_else(|| DbtDialect::named(adapter.as_deref()?)).unwrap_or_else(|| {
-            let reason = "the project has no profile for a known warehouse, so its SQL is read as DuckDB SQL; choose with `--dialect`";
-            findings.add(FindingEffect::Changed, &location_of(&settings, "profile"), "the dialect", reason);
-            DbtDialect::DuckDb
-        });
+        let dialect = options
+            .dialect
+            .or_else(|| DbtDialect::named(adapter.as_deref()?))
+            .unwrap_or_else(|| {
+                let reason = "the project has no profile for a known warehouse, so its SQL is read \
+                 as DuckDB SQL; choose with `--dialect`";
+                findings.add(
+                    FindingEffect::Changed,
+                    &location_of(&settings, "profile"),
+                    "the dialect",
+                    reason,
+                );
+                DbtDialect::DuckDb
+            });
         let library = MacroLibrary::new(&name, dialect, target.unwrap_or_else(|| "dev".to_owned()));
 
         let mut project = Self {
@@ -252,7 +263,8 @@ impl DbtProject {
                 }
             }
             if !models.is_empty() {
-                let reason = "only the macros of packages are imported; copy the models that you need into the project";
+                let reason = "only the macros of packages are imported; copy the models that you \
+                     need into the project";
                 findings.add(
                     FindingEffect::NotImported,
                     &location,
@@ -393,7 +405,8 @@ impl DbtProject {
         Ok(())
     }
 
-    /// Adds a resource with the settings that `dbt_project.yml` has for its directories, and returns its position.
+    /// Adds a resource with the settings that `dbt_project.yml` has for its directories, and
+    /// returns its position.
     pub(super) fn add(
         &mut self,
         kind: DbtResourceKind,
@@ -482,7 +495,8 @@ impl DbtProject {
     }
 }
 
-/// The name and the settings of the default target. The user's own profiles are not read, because they contain passwords.
+/// The name and the settings of the default target. The user's own profiles are not read, because
+/// they contain passwords.
 fn profile(files: &ProjectFiles, settings: &DocumentNode) -> Option<(String, DocumentNode)> {
     let profiles = files.yaml("profiles.yml").ok()?;
     let profile = profiles.get(&text(settings, "profile")?)?;

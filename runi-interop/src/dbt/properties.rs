@@ -236,7 +236,8 @@ impl DbtProject {
         Ok(())
     }
 
-    /// Takes the settings of an entry. Its unknown keys count as settings, so that they are reported with these.
+    /// Takes the settings of an entry. Its unknown keys count as settings, so that they are
+    /// reported with these.
     fn configure(&mut self, position: usize, entry: &YamlEntry) {
         let Some(resource) = self.resources.get_mut(position) else {
             return;

@@ -193,7 +193,8 @@ impl DbtFindings {
             }
             "tags" => "write a label such as `@nightly` above the scenario",
             "versions" => {
-                "each version is a model of its own; the columns and settings of single versions are not read"
+                "each version is a model of its own; the columns and settings of single versions \
+                 are not read"
             }
             "constraints" => "add the rules to the contract",
             _ => "the import does not translate it",

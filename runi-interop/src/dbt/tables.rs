@@ -155,7 +155,14 @@ impl ResourceBuilder<'_> {
                         && cells
                             .all(|cell| chrono::DateTime::parse_from_rfc3339(cell.trim()).is_ok())
                     {
-                        self.changed(resource, &location, &format!("`{name}` is a string, but dbt may read it as a time; set its `column_types`"));
+                        self.changed(
+                            resource,
+                            &location,
+                            &format!(
+                                "`{name}` is a string, but dbt may read it as a \
+                             time; set its `column_types`"
+                            ),
+                        );
                     }
                     ty
                 }
@@ -257,7 +264,8 @@ impl ResourceBuilder<'_> {
                     dialect.name()
                 ),
                 format!(
-                    "scenarios read it through the connection `{CONNECTION}`; enter its address in `Runi.toml`"
+                    "scenarios read it through the connection `{CONNECTION}`; enter its address \
+                     in `Runi.toml`"
                 ),
             ),
             _ => {
@@ -304,7 +312,8 @@ impl ResourceBuilder<'_> {
         }
 
         let unknown = || {
-            let reason = "the types of its columns are unknown; run `dbt docs generate`, or give each column a `data_type`";
+            let reason = "the types of its columns are unknown; run `dbt docs generate`, or give \
+                 each column a `data_type`";
             ImportRejection::new(&resource.location, reason)
         };
         let mut schema = Schema::default();

@@ -1,4 +1,5 @@
-//! Turns tests into rules of contracts. A test that no rule expresses exactly becomes a scenario that runs its query.
+//! Turns tests into rules of contracts. A test that no rule expresses exactly becomes a scenario
+//! that runs its query.
 
 use super::build::{BuildState, BuiltResource, ResourceBuilder};
 use super::project::{ConfigValue, DbtResource, ResourceConfig, plain, text};
@@ -269,7 +270,8 @@ impl<'p> ResourceBuilder<'p> {
         }
     }
 
-    /// Turns a test of `relationships` into `@references`, if the scenario can read the other table.
+    /// Turns a test of `relationships` into `@references`, if the scenario can read the other
+    /// table.
     pub(super) fn add_reference(&mut self, test: usize) {
         let generic = self
             .project

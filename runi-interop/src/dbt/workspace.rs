@@ -1,4 +1,5 @@
-//! Writes the files of the workspace, and leaves out what the compiler rejects. So the result always passes `runi check`.
+//! Writes the files of the workspace, and leaves out what the compiler rejects. So the result
+//! always passes `runi check`.
 
 use super::build::{BuiltResource, ResourceBuilder};
 use super::project::{DbtResource, ONE_ROW, YamlEntry, text};
@@ -97,7 +98,8 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<DbtImport, Impor
     }
 
     for (unit, _) in examples.values().flatten() {
-        let reason = "the rows of an example must satisfy the rules of their contracts, and get values for required columns";
+        let reason = "the rows of an example must satisfy the rules of their contracts, and get \
+             values for required columns";
         builder.findings.add(
             FindingEffect::Changed,
             &unit.location(),
@@ -206,7 +208,8 @@ impl ResourceBuilder<'_> {
         Ok(rejected)
     }
 
-    /// Leaves out the examples of a resource. If it has none, leaves out the resource and all that need it.
+    /// Leaves out the examples of a resource. If it has none, leaves out the resource and all that
+    /// need it.
     fn leave_out(&mut self, position: usize, reason: &str, examples: &mut ExamplesByModel<'_>) {
         let had_examples = examples.contains_key(&position);
         let mut open = vec![(position, reason.to_owned())];
@@ -389,7 +392,8 @@ impl ResourceBuilder<'_> {
     }
 }
 
-/// A `@do` with a query, which has to begin with `select` or `with`. So its first comments go above it.
+/// A `@do` with a query, which has to begin with `select` or `with`. So its first comments go above
+/// it.
 fn action(sql: &str) -> String {
     let is_comment = |line: &&str| line.trim_start().starts_with("--");
     let comments: String = sql

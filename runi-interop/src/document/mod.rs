@@ -1,7 +1,8 @@
 //! YAML and JSON documents as trees with line numbers.
 //!
-//! ODCS and JSON Schema are read key by key from this tree instead of being deserialized into types. So all errors of a document are
-//! reported, not only the first one, and keys that no reader asked for can be reported as losses.
+//! ODCS and JSON Schema are read key by key from this tree instead of being deserialized into
+//! types. So all errors of a document are reported, not only the first one, and keys that no reader
+//! asked for can be reported as losses.
 
 mod json;
 mod read;
@@ -24,7 +25,8 @@ const MAX_NODES: usize = 1_000_000;
 /// Objects with at least this many keys have an index.
 const INDEXED: usize = 16;
 
-/// A value, and the line on which it begins, from 1. The line is 0 if the value was not parsed from text.
+/// A value, and the line on which it begins, from 1. The line is 0 if the value was not parsed from
+/// text.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct DocumentNode {
     pub(crate) line: u32,

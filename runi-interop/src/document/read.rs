@@ -1,4 +1,5 @@
-//! Reads a document key by key: values of the wrong type are errors, keys that no reader asked for are losses.
+//! Reads a document key by key: values of the wrong type are errors, keys that no reader asked for
+//! are losses.
 
 use super::{DocumentNode, DocumentValue, ObjectEntries};
 use crate::error::ImportError;
@@ -56,7 +57,8 @@ impl DocumentReader {
         });
     }
 
-    /// Returns the contracts, or all problems as errors. `name` and `text` are those of the document.
+    /// Returns the contracts, or all problems as errors. `name` and `text` are those of the
+    /// document.
     pub(crate) fn finish(
         mut self,
         name: &str,
@@ -166,7 +168,8 @@ impl<'n> TrackedObject<'n> {
         self.entries.get(key).filter(|node| !node.is_null())
     }
 
-    /// The value of a key, as `convert` reads it. If it cannot, the value is reported as not being what `wanted` describes.
+    /// The value of a key, as `convert` reads it. If it cannot, the value is reported as not being
+    /// what `wanted` describes.
     fn typed<T>(
         &mut self,
         reader: &mut DocumentReader,

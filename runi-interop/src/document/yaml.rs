@@ -1,5 +1,5 @@
-//! Parses YAML with line numbers. The budgets of `serde-saphyr` limit aliases and nesting, so that no document can exhaust the memory or
-//! the stack.
+//! Parses YAML with line numbers. The budgets of `serde-saphyr` limit aliases and nesting, so that
+//! no document can exhaust the memory or the stack.
 //!
 //! See the [YAML specification](https://yaml.org/spec/1.2.2/).
 
@@ -9,7 +9,8 @@ use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
 use std::fmt;
 
-/// The stack of the parser's thread, in bytes. The parser needs much of it for each level of nesting.
+/// The stack of the parser's thread, in bytes. The parser needs much of it for each level of
+/// nesting.
 const STACK: usize = 64 * 1024 * 1024;
 
 pub(super) fn read(format: &'static str, text: &str) -> Result<DocumentNode, ImportError> {

@@ -1,7 +1,7 @@
 //! Exports contracts as Arrow schemas.
 //!
-//! Types and nullability use Arrow's own means. Everything else is stored in metadata `runi:*` of the field or the schema, which Parquet
-//! files keep too. [`crate::import::arrow`] reads it back.
+//! Types and nullability use Arrow's own means. Everything else is stored in metadata `runi:*` of
+//! the field or the schema, which Parquet files keep too. [`crate::import::arrow`] reads it back.
 //!
 //! See the [Arrow columnar format](https://arrow.apache.org/docs/format/Columnar.html).
 
@@ -16,7 +16,8 @@ use runi_model::contract::Contract;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
 
-/// Writes the schema in the JSON format that Arrow's implementations exchange in their integration tests.
+/// Writes the schema in the JSON format that Arrow's implementations exchange in their integration
+/// tests.
 pub(super) fn export(contract: &Contract) -> ExportedText {
     let schema = schema(contract);
     let fields: Vec<Value> = schema

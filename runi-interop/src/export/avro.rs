@@ -1,7 +1,7 @@
 //! Exports contracts as Avro schemas.
 //!
-//! Each contract becomes a record. Everything that Avro cannot express is stored in attributes `runi:*`, which other readers ignore and
-//! [`crate::import::avro`] reads back.
+//! Each contract becomes a record. Everything that Avro cannot express is stored in attributes
+//! `runi:*`, which other readers ignore and [`crate::import::avro`] reads back.
 //!
 //! See the [Avro specification](https://avro.apache.org/docs/1.12.0/specification/).
 
@@ -48,7 +48,8 @@ impl AvroWriter {
             record.insert("doc".to_owned(), contract.doc.clone().into());
         }
 
-        // The contract that an import returns without `runi:*` attributes. Everything else becomes such an attribute.
+        // The contract that an import returns without `runi:*` attributes. Everything else becomes
+        // such an attribute.
         let mut reimported = Contract::new(names::contract_name(&name));
         reimported.doc = crate::text::prose(&contract.doc);
 
@@ -118,7 +119,8 @@ impl AvroWriter {
             .and_then(|sql| default_json(sql, &field.ty));
         if let (Some(sql), None) = (&field.default, &default) {
             let message = format!(
-                "Avro cannot express the default `{sql}`; it is written to `runi:default`, which other readers ignore"
+                "Avro cannot express the default `{sql}`; it is written to `runi:default`, which \
+                 other readers ignore"
             );
             self.losses.push(ConversionLoss::new(at, message));
         }
@@ -252,8 +254,8 @@ fn default_json(sql: &str, ty: &DataType) -> Option<Value> {
             .filter(|v| v.is_finite())
             .map(Value::from),
         DataType::String => sql::unquote(sql).map(Value::String),
-        // Items are unions that start with `null`, and a default must match the first type of a union. So only empty lists and maps are
-        // possible.
+        // Items are unions that start with `null`, and a default must match the first type of a
+        // union. So only empty lists and maps are possible.
         DataType::List(_) => {
             sql::unquote(sql).and_then(|json| (json.trim() == "[]").then(|| json!([])))
         }

@@ -1,7 +1,8 @@
 //! Exports contracts as JSON Schema (draft 2020-12), one document for each contract.
 //!
-//! The document is first written without extensions and read back. Every part of the contract that did not come back is then added as a
-//! keyword `x-runi-…`, which validators ignore. So nothing is lost when the document is imported again.
+//! The document is first written without extensions and read back. Every part of the contract that
+//! did not come back is then added as a keyword `x-runi-…`, which validators ignore. So nothing is
+//! lost when the document is imported again.
 //!
 //! See the [JSON Schema specification](https://json-schema.org/specification).
 
@@ -19,7 +20,8 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
     ExportedText::json(&document(contract), unchecked_parts(contract))
 }
 
-/// Reports the parts of the contract that validators do not check, although the document contains them.
+/// Reports the parts of the contract that validators do not check, although the document contains
+/// them.
 fn unchecked_parts(contract: &Contract) -> Vec<ConversionLoss> {
     let mut losses = Vec::new();
     for rule in &contract.rules {
@@ -78,7 +80,8 @@ fn unchecked_parts(contract: &Contract) -> Vec<ConversionLoss> {
     losses
 }
 
-/// Writes the document twice: the second one has the parts that an import of the first one does not return.
+/// Writes the document twice: the second one has the parts that an import of the first one does not
+/// return.
 fn document(contract: &Contract) -> Value {
     let standard = document_with(contract, &[], Map::new());
     let reimported = import_exported(&standard)

@@ -82,7 +82,8 @@ pub struct ExportedContracts {
 /// Exports contracts.
 ///
 /// # Errors
-/// The SQL dialect is unknown, or a contract cannot be written at all. Parts that the format cannot express are losses, not errors.
+/// The SQL dialect is unknown, or a contract cannot be written at all. Parts that the format cannot
+/// express are losses, not errors.
 pub fn export(
     format: ExportFormat,
     contracts: &[Contract],

@@ -1,8 +1,9 @@
-//! Exports contracts as documents of the Open Data Contract Standard (ODCS) 3.2, in YAML, one for each contract.
+//! Exports contracts as documents of the Open Data Contract Standard (ODCS) 3.2, in YAML, one for
+//! each contract.
 //!
-//! The document is first written with the standard's own properties and read back. Every part of the contract that did not come back is
-//! then added as a custom property `runi.…`. So nothing is lost when the document is imported again, and nothing is written twice without
-//! need.
+//! The document is first written with the standard's own properties and read back. Every part of
+//! the contract that did not come back is then added as a custom property `runi.…`. So nothing is
+//! lost when the document is imported again, and nothing is written twice without need.
 //!
 //! See the [ODCS specification](https://bitol-io.github.io/open-data-contract-standard/).
 
@@ -32,7 +33,8 @@ pub(super) fn export(contract: &Contract) -> Result<ExportedText, ExportError> {
     })
 }
 
-/// Writes the document twice: the second one has the parts that an import of the first one does not return.
+/// Writes the document twice: the second one has the parts that an import of the first one does not
+/// return.
 fn document(contract: &Contract) -> Value {
     let standard = document_with(contract, &[], Map::new());
     let reimported = import_exported(&standard)

@@ -1,7 +1,8 @@
 //! Exports contracts as `.proto` files.
 //!
-//! Each contract becomes a proto3 message. Fields are numbered from 1 in the order of the contract, so numbers stay the same as long as new
-//! fields are added at the end. The output is compiled and imported again, and every difference is a loss.
+//! Each contract becomes a proto3 message. Fields are numbered from 1 in the order of the contract,
+//! so numbers stay the same as long as new fields are added at the end. The output is compiled and
+//! imported again, and every difference is a loss.
 //!
 //! See the [Protobuf language guide](https://protobuf.dev/programming-guides/proto3/).
 
@@ -85,7 +86,8 @@ fn losses(contracts: &[Contract], text: &str) -> Vec<ConversionLoss> {
     losses
 }
 
-/// Reports what Protobuf adds to each field: a missing value is zero, and an enum may have other values.
+/// Reports what Protobuf adds to each field: a missing value is zero, and an enum may have other
+/// values.
 fn report_implied_rules(
     contract: &Contract,
     imported: &mut Contract,
@@ -262,7 +264,8 @@ impl MessageBody {
         self.lines.push("}".to_owned());
     }
 
-    /// Declares a message for values that Protobuf does not allow in a list or a map, such as other lists.
+    /// Declares a message for values that Protobuf does not allow in a list or a map, such as other
+    /// lists.
     fn add_wrapper(&mut self, column: &str, parts: &[(&str, &str, FieldCardinality)]) -> String {
         let name = self.scope.unique(names::contract_name(column));
         let line = |(at, (part, ty, label)): (usize, &(&str, &str, FieldCardinality))| {
@@ -334,7 +337,8 @@ fn scalar(ty: &DataType) -> &'static str {
         DataType::Float32 => "float",
         DataType::Float64 => "double",
         DataType::Binary => "bytes",
-        // Protobuf has no types for decimals, dates, times and local timestamps. Text keeps them exact.
+        // Protobuf has no types for decimals, dates, times and local timestamps. Text keeps them
+        // exact.
         _ => "string",
     }
 }

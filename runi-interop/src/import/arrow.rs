@@ -77,7 +77,8 @@ pub(super) fn read_schema(
     Ok(from_schema(&schema))
 }
 
-/// Marks the columns that have the logical type JSON, which the Parquet reader takes for plain text.
+/// Marks the columns that have the logical type JSON, which the Parquet reader takes for plain
+/// text.
 fn with_json_marks(schema: &Schema, parquet: &SchemaDescriptor) -> Schema {
     let fields = schema
         .fields()
@@ -93,7 +94,8 @@ fn with_json_marks(schema: &Schema, parquet: &SchemaDescriptor) -> Schema {
     Schema::new_with_metadata(fields.collect::<Vec<_>>(), schema.metadata().clone())
 }
 
-/// Imports a schema, and returns the losses too. The contract's name is empty if the metadata does not contain one.
+/// Imports a schema, and returns the losses too. The contract's name is empty if the metadata does
+/// not contain one.
 #[must_use]
 pub fn from_schema(schema: &Schema) -> (Contract, Vec<ConversionLoss>) {
     let mut losses = Vec::new();
@@ -104,7 +106,8 @@ pub fn from_schema(schema: &Schema) -> (Contract, Vec<ConversionLoss>) {
                 .fields
                 .push(convert_field(&json::restored(field), &mut losses));
         } else {
-            // No contract type can read this column. It can be left out, since a source may have more columns than its contract.
+            // No contract type can read this column. It can be left out, since a source may have
+            // more columns than its contract.
             losses.push(ConversionLoss::new(
                 field.name(),
                 format!(

@@ -28,7 +28,8 @@ use std::path::Path;
 const MAX_BYTES: usize = 64 << 20;
 /// The largest schema that a parser gets, in bytes. Parsers use about 100 times as much memory.
 const MAX_SCHEMA_BYTES: usize = 16 << 20;
-/// The deepest nesting of types that an import creates, a little below the limit of the contract parser.
+/// The deepest nesting of types that an import creates, a little below the limit of the contract
+/// parser.
 const MAX_DEPTH: usize = 100;
 /// The maximum number of fields of a source after named types are expanded.
 const MAX_FIELDS: usize = 20_000;
@@ -97,8 +98,8 @@ impl ImportFormat {
         }
     }
 
-    /// Whether the source contains rows, from which types are guessed. They are read in batches from [`ImportInput::path`], not from
-    /// [`ImportInput::bytes`].
+    /// Whether the source contains rows, from which types are guessed. They are read in batches
+    /// from [`ImportInput::path`], not from [`ImportInput::bytes`].
     #[must_use]
     pub fn is_sample(self) -> bool {
         matches!(
@@ -107,7 +108,8 @@ impl ImportFormat {
         )
     }
 
-    /// The format of a file by its name. `.json` is ambiguous, since both JSON Schemas and rows use it.
+    /// The format of a file by its name. `.json` is ambiguous, since both JSON Schemas and rows use
+    /// it.
     #[must_use]
     pub fn from_path(path: &str) -> Option<Self> {
         let name = path
@@ -180,16 +182,19 @@ pub struct ImportInput<'a> {
     pub name: &'a str,
     /// Empty for samples.
     pub bytes: &'a [u8],
-    /// The path, if the source is a file. Samples are read from there, and files that the source references are searched next to it.
+    /// The path, if the source is a file. Samples are read from there, and files that the source
+    /// references are searched next to it.
     pub path: Option<&'a Path>,
     pub options: &'a ImportOptions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ImportOptions {
-    /// The types to import, by their names in the source. If empty, all types that no other type uses.
+    /// The types to import, by their names in the source. If empty, all types that no other type
+    /// uses.
     pub types: Vec<String>,
-    /// The names of existing contracts. A type with such a name stays a contract even if another type uses it.
+    /// The names of existing contracts. A type with such a name stays a contract even if another
+    /// type uses it.
     pub known: Vec<String>,
     /// The name of the contract, if the source has only one.
     pub name: Option<String>,
@@ -199,11 +204,13 @@ pub struct ImportOptions {
     pub sheet: Option<String>,
     /// The number of rows to read from a sample; by default all of them.
     pub rows: Option<u64>,
-    /// Whether the contract of a sample may contain values of the data: the words of enums, and ranges.
+    /// Whether the contract of a sample may contain values of the data: the words of enums, and
+    /// ranges.
     pub values: bool,
     /// Columns whose values the contract of a sample never contains.
     pub sensitive: Vec<String>,
-    /// The names of the contracts for these SQL tables. By default, a contract has the name of its table, without the schema.
+    /// The names of the contracts for these SQL tables. By default, a contract has the name of its
+    /// table, without the schema.
     pub tables: BTreeMap<TableName, String>,
 }
 
@@ -236,7 +243,8 @@ impl FieldType {
 /// Imports a source.
 ///
 /// # Errors
-/// The source is not valid in its format, is too large, or contains something that a contract cannot express.
+/// The source is not valid in its format, is too large, or contains something that a contract
+/// cannot express.
 pub fn import(
     format: ImportFormat,
     input: &ImportInput<'_>,
@@ -250,7 +258,8 @@ pub fn import(
         return Err(ImportError::too_large(format.name(), message));
     }
     let imported = match format {
-        // These check the contracts themselves, to report errors at the matching location in the source.
+        // These check the contracts themselves, to report errors at the matching location in the
+        // source.
         ImportFormat::Go => return go::import(input),
         ImportFormat::Rust => return rust::import(input),
         ImportFormat::JsonSchema => json_schema::import(input),

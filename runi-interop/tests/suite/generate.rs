@@ -222,7 +222,8 @@ fn parts_that_the_source_dropped_are_dropped() {
         source: new.clone(),
     };
     assert_eq!(generated(&[edited.clone(), first]), wanted);
-    // Somebody added the parts by hand, or nobody knows who did. Only the source decides which fields are required.
+    // Somebody added the parts by hand, or nobody knows who did. Only the source decides which
+    // fields are required.
     let mut by_hand = old.clone();
     by_hand.fields[0].rules.required = None;
     assert_eq!(generated(&[edited]), by_hand);

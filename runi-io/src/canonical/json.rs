@@ -8,8 +8,8 @@ use arrow::datatypes::{DataType, Field, Float32Type, Float64Type, Schema};
 use serde_json::{Map, Number, Value};
 use std::sync::Arc;
 
-/// Converts one value. Booleans, integers and finite floats keep their type. Lists, structs and maps become arrays and objects. All other
-/// values are strings, so that decimals keep all digits.
+/// Converts one value. Booleans, integers and finite floats keep their type. Lists, structs and
+/// maps become arrays and objects. All other values are strings, so that decimals keep all digits.
 pub fn json_value(array: &ArrayRef, row: usize) -> Result<Value, StorageError> {
     if array
         .logical_nulls()
@@ -94,7 +94,8 @@ fn list(items: &ArrayRef) -> Result<Value, StorageError> {
         .map(Value::Array)
 }
 
-/// Replaces list, struct and map columns by JSON text, for formats without such columns. Null stays null.
+/// Replaces list, struct and map columns by JSON text, for formats without such columns. Null stays
+/// null.
 ///
 /// # Errors
 /// When a value cannot be written as JSON.

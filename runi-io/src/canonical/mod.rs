@@ -190,7 +190,8 @@ fn timestamp<T: ArrowTimestampType>(array: &PrimitiveArray<T>, row: usize, out: 
     }
 }
 
-/// Removes zeros at the end, because Chrono writes fractions in groups of three digits: `.500` becomes `.5`.
+/// Removes zeros at the end, because Chrono writes fractions in groups of three digits: `.500`
+/// becomes `.5`.
 fn trim_fraction(out: &mut String) {
     if out
         .rfind('.')

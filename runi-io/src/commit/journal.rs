@@ -1,15 +1,19 @@
 //! The publish journal: the decision of a run to publish its outputs.
 //!
-//! Before a run publishes, it writes everything that this needs to one file in `.runi/publish`. If this file does not exist, nothing is
-//! published. If it exists, all outputs will be, by the run itself or by whoever finds the journal later. A process locks its journal, so a
-//! journal without a lock belongs to a run that was killed, or that could not publish all outputs. It is carried out in two places:
+//! Before a run publishes, it writes everything that this needs to one file in `.runi/publish`. If
+//! this file does not exist, nothing is published. If it exists, all outputs will be, by the run
+//! itself or by whoever finds the journal later. A process locks its journal, so a journal without
+//! a lock belongs to a run that was killed, or that could not publish all outputs. It is carried
+//! out in two places:
 //!
 //! - [`recover`], before a run opens its sources.
-//! - [`recover_abandoned`], when a sink locks an output that a killed run has locked before, perhaps in another workspace.
+//! - [`recover_abandoned`], when a sink locks an output that a killed run has locked before,
+//!   perhaps in another workspace.
 //!
-//! Each journal is sealed with the key of the user. A journal without a valid seal may have come with the workspace, for example from a
-//! repository. It is only carried out if a sink would be allowed to write to the same paths. The same applies to a copy of a workspace. A
-//! workspace that was moved keeps its journals.
+//! Each journal is sealed with the key of the user. A journal without a valid seal may have come
+//! with the workspace, for example from a repository. It is only carried out if a sink would be
+//! allowed to write to the same paths. The same applies to a copy of a workspace. A workspace that
+//! was moved keeps its journals.
 
 use super::trust::forbidden_step;
 use super::{JournalStep, PublishOutcome, RunningMarker};
@@ -58,20 +62,24 @@ pub struct RecoveredCommits {
     pub completed: Vec<String>,
     /// The outputs of these runs that could not be written, with the slugs of their scenarios.
     pub refused: Vec<(String, UnwrittenRecord)>,
-    /// The publishes that cannot be completed now. They only concern the scenarios that use one of their outputs.
+    /// The publishes that cannot be completed now. They only concern the scenarios that use one of
+    /// their outputs.
     pub unfinished: Vec<UnfinishedCommit>,
 }
 
-/// The second line of a journal. It proves that this user has written the journal. `None` if there is no key.
+/// The second line of a journal. It proves that this user has written the journal. `None` if there
+/// is no key.
 fn seal(root: &Path, text: &[u8]) -> Option<blake3::Hash> {
     Some(UserKey::for_workspace(root)?.seal("publish", text))
 }
 
 impl PublishJournal {
-    /// Writes the decision. For a recorded run, also syncs it to the disk, so that it survives a power failure.
+    /// Writes the decision. For a recorded run, also syncs it to the disk, so that it survives a
+    /// power failure.
     ///
     /// # Errors
-    /// The run must not publish anything then. [`StorageError::Incomplete`] if the next run may publish its outputs in spite of the error.
+    /// The run must not publish anything then. [`StorageError::Incomplete`] if the next run may
+    /// publish its outputs in spite of the error.
     pub fn write(root: &Path, decision: &CommitDecision) -> Result<Self, StorageError> {
         let mut text = serde_json::to_vec(decision)
             .map_err(StorageError::context("cannot write the publish journal"))?;
@@ -119,9 +127,11 @@ impl PublishJournal {
         }
     }
 
-    /// Call this when all outputs are published, and the run log contains the run. If the file cannot be removed, the next run removes it.
+    /// Call this when all outputs are published, and the run log contains the run. If the file
+    /// cannot be removed, the next run removes it.
     ///
-    /// Until then, no other run can write to the outputs. So whoever finds the journal can tell what has been published.
+    /// Until then, no other run can write to the outputs. So whoever finds the journal can tell
+    /// what has been published.
     pub fn remove(mut self) {
         match temp::remove(&self.path) {
             Ok(_) => self
@@ -133,17 +143,19 @@ impl PublishJournal {
     }
 }
 
-/// Completes the publishes of runs that were killed, or that could not publish all of their outputs.
+/// Completes the publishes of runs that were killed, or that could not publish all of their
+/// outputs.
 ///
 /// # Errors
-/// [`StorageError::Untrusted`] when a journal has no valid seal and would write where no sink may write, and [`StorageError::Io`] when `.runi`
-/// cannot be read.
+/// [`StorageError::Untrusted`] when a journal has no valid seal and would write where no sink may
+/// write, and [`StorageError::Io`] when `.runi` cannot be read.
 pub fn recover(root: &Path, connectors: &Connectors) -> Result<RecoveredCommits, StorageError> {
     recover_all(root, connectors, Duration::ZERO)
 }
 
-/// As [`recover`], for the workspace `home` of a killed run that wrote to `target`, which a run of `root` writes to now. Waits while another
-/// process is doing the same. Returns whether the publish of `target` is complete.
+/// As [`recover`], for the workspace `home` of a killed run that wrote to `target`, which a run of
+/// `root` writes to now. Waits while another process is doing the same. Returns whether the publish
+/// of `target` is complete.
 pub(crate) fn recover_abandoned(
     root: &Path,
     home: &Path,
@@ -165,7 +177,8 @@ pub(crate) fn recover_abandoned(
 
     match recovered {
         Err(error) if home == root || matches!(error, StorageError::Busy { .. }) => Err(error),
-        // The other workspace will find that the output was changed since, and will not overwrite it.
+        // The other workspace will find that the output was changed since, and will not overwrite
+        // it.
         Err(error) => {
             tracing::warn!(workspace = %home.display(), %error, "cannot complete the publish of a killed run in another workspace");
             Ok(false)
@@ -212,7 +225,8 @@ fn recover_all(
     Ok(recovered)
 }
 
-/// Whether a run is publishing, or was killed while it published. `directory` has its state, and is in `.runi` or empty.
+/// Whether a run is publishing, or was killed while it published. `directory` has its state, and is
+/// in `.runi` or empty.
 pub fn is_publishing(root: &Path, directory: &str) -> Result<bool, StorageError> {
     Ok(!journals(root, directory)?.is_empty())
 }
@@ -238,8 +252,8 @@ fn open_journal(path: &Path) -> Result<Option<File>, StorageError> {
     if_found(open_to_lock(path)).map_err(StorageError::io("read", path))
 }
 
-/// Returns the decision, and why it is not trusted, as a phrase that continues "the journal …". `None` if the journal is incomplete. Then its
-/// publish has not started.
+/// Returns the decision, and why it is not trusted, as a phrase that continues "the journal …".
+/// `None` if the journal is incomplete. Then its publish has not started.
 fn read_journal(
     root: &Path,
     connectors: &Connectors,
@@ -261,7 +275,8 @@ fn read_journal(
         // The seal is written last, so this journal is complete and some outputs may be committed.
         Err(error) if is_sealed => {
             let why = format!(
-                "another version of Runi wrote this commit journal ({error}); run that version once to complete the commit"
+                "another version of Runi wrote this commit journal ({error}); run that version \
+                 once to complete the commit"
             );
             return Err(StorageError::io("read", path)(io::Error::new(
                 io::ErrorKind::InvalidData,

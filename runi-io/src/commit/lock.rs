@@ -1,8 +1,9 @@
 //! Locks outputs, so that only one run writes to each of them.
 //!
-//! The lock is held on a file beside the output. So all workspaces that write to the same location see it, on one machine or on a shared disk. The
-//! system releases the lock when a process ends: an unlocked file belongs to a killed run. If this run was publishing, the lock file
-//! contains its workspace, which has a journal. The next run first completes this publish.
+//! The lock is held on a file beside the output. So all workspaces that write to the same location
+//! see it, on one machine or on a shared disk. The system releases the lock when a process ends: an
+//! unlocked file belongs to a killed run. If this run was publishing, the lock file contains its
+//! workspace, which has a journal. The next run first completes this publish.
 
 use super::journal;
 use crate::connector::Connectors;
@@ -42,7 +43,8 @@ pub struct OutputLock {
     is_needed: AtomicBool,
 }
 
-/// The locks of runs that publish one after the other. They can write to the same table at the same time.
+/// The locks of runs that publish one after the other. They can write to the same table at the same
+/// time.
 #[derive(Debug, Clone, Default)]
 pub struct OutputLocks(Arc<Mutex<BTreeMap<PathBuf, SharedLock>>>);
 
@@ -50,7 +52,8 @@ pub struct OutputLocks(Arc<Mutex<BTreeMap<PathBuf, SharedLock>>>);
 type SharedLock = (Arc<OutputLock>, usize);
 
 impl OutputLocks {
-    /// As [`OutputLock::take`], but shares a lock that one of these runs has. Call [`OutputLocks::release`] once for each result.
+    /// As [`OutputLock::take`], but shares a lock that one of these runs has. Call
+    /// [`OutputLocks::release`] once for each result.
     pub fn take(
         &self,
         root: &Path,
@@ -70,7 +73,8 @@ impl OutputLocks {
         Ok(output_lock)
     }
 
-    /// Gives up a lock. Its file stays if a publish journal needs it. Returns false if the file should be removed, but this has failed.
+    /// Gives up a lock. Its file stays if a publish journal needs it. Returns false if the file
+    /// should be removed, but this has failed.
     pub fn release(&self, target: &Path, is_needed: bool) -> bool {
         let mut output_locks = lock(&self.0);
         let Some((output_lock, users)) = output_locks.get_mut(target) else {
@@ -100,8 +104,9 @@ impl OutputLock {
         }
     }
 
-    /// Locks `target`, which must be a resolved path, for a run of the workspace `root`. The lock is beside the files in `place`. If a
-    /// killed run has locked the target before, this first completes its publish.
+    /// Locks `target`, which must be a resolved path, for a run of the workspace `root`. The lock
+    /// is beside the files in `place`. If a killed run has locked the target before, this first
+    /// completes its publish.
     ///
     /// # Errors
     /// [`StorageError::Busy`] if another run has the lock.
@@ -139,7 +144,8 @@ impl OutputLock {
                     std::thread::sleep(WAIT);
                 }
                 Err(TryLockError::Error(error)) => {
-                    // Some network file systems have no locks. A publish still notices when somebody else has changed the target.
+                    // Some network file systems have no locks. A publish still notices when
+                    // somebody else has changed the target.
                     tracing::warn!(path = %target.display(), %error, "cannot lock an output, so another run may write to it too");
                     return Ok(Self::new(path, output, file));
                 }
@@ -151,12 +157,14 @@ impl OutputLock {
         })
     }
 
-    /// Writes the workspace of the run into the lock file. Call this before the run can have a journal.
+    /// Writes the workspace of the run into the lock file. Call this before the run can have a
+    /// journal.
     pub fn name_workspace(&self, root: &Path) -> Result<(), StorageError> {
         if self.is_named.load(Relaxed) {
             return Ok(());
         }
-        // Inside of the workspace, its path is relative, so that it stays valid when the workspace is moved.
+        // Inside of the workspace, its path is relative, so that it stays valid when the workspace
+        // is moved.
         let inside = self
             .path
             .parent()
@@ -195,8 +203,8 @@ fn create_or_open(path: &Path) -> io::Result<(File, bool)> {
     }
 }
 
-/// Completes the publish of a killed run, or removes its staged files if nobody can complete it. Then removes its lock file, whose lock the caller
-/// must have.
+/// Completes the publish of a killed run, or removes its staged files if nobody can complete it.
+/// Then removes its lock file, whose lock the caller must have.
 fn clear(
     root: &Path,
     target: &Path,
@@ -234,7 +242,8 @@ fn clear(
 /// The workspace in a lock file.
 struct LockOwner {
     path: PathBuf,
-    /// Whether it is on this machine. On a shared disk, other machines can have another workspace with the same path.
+    /// Whether it is on this machine. On a shared disk, other machines can have another workspace
+    /// with the same path.
     is_here: bool,
 }
 
@@ -273,7 +282,8 @@ pub(crate) fn is_lock_file(path: &Path) -> bool {
         .is_some_and(|name| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()))
 }
 
-/// Removes a lock file, if it belongs to a killed run of the workspace `root`, which must be a resolved path.
+/// Removes a lock file, if it belongs to a killed run of the workspace `root`, which must be a
+/// resolved path.
 pub(crate) fn remove_dead(root: &Path, path: &Path) -> Result<(), StorageError> {
     state::check_file(path)?;
     let Some(mut output_lock) =

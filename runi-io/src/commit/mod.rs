@@ -37,7 +37,8 @@ pub struct JournalStep {
     pub(crate) prepared: PreparedCommit,
 }
 
-/// A run that is not in the run log yet. If it is killed, the next run adds it and sends its alerts.
+/// A run that is not in the run log yet. If it is killed, the next run adds it and sends its
+/// alerts.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RunningMarker {
     /// The record that the run will have if it succeeds.
@@ -54,12 +55,13 @@ pub struct PublishOutcome {
 
 /// Publishes all outputs of a run, which are given with the names of their sinks.
 ///
-/// The caller removes the returned journal after it has written the run log. If the process is killed before, the next run completes the
-/// publish. `run` is `None` if the run is not added to the run log.
+/// The caller removes the returned journal after it has written the run log. If the process is
+/// killed before, the next run completes the publish. `run` is `None` if the run is not added to
+/// the run log.
 ///
 /// # Errors
-/// [`StorageError::Incomplete`] when the run has decided to publish, but some outputs could not be published. The next run completes this.
-/// After any other error, all outputs are as before.
+/// [`StorageError::Incomplete`] when the run has decided to publish, but some outputs could not be
+/// published. The next run completes this. After any other error, all outputs are as before.
 pub fn publish(
     root: &Path,
     connectors: &Connectors,

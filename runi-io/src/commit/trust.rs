@@ -1,4 +1,5 @@
-//! Decides whether an unsigned commit journal, which may have come with a repository, is safe to recover.
+//! Decides whether an unsigned commit journal, which may have come with a repository, is safe to
+//! recover.
 
 use super::JournalStep;
 use crate::connector::{Connector, Connectors};
@@ -11,7 +12,8 @@ use runi_model::ir::{is_partition_file, scheme};
 use runi_state as state;
 use std::path::{Component, Path, PathBuf};
 
-/// A step that no sink of the workspace may do, as a phrase that continues "would …". `None` if there is none.
+/// A step that no sink of the workspace may do, as a phrase that continues "would …". `None` if
+/// there is none.
 pub(crate) fn forbidden_step(
     root: &Path,
     connectors: &Connectors,
@@ -59,7 +61,8 @@ fn forbidden_effect(root: &Path, effect: &LocalEffect) -> Option<String> {
     }
 
     let is_staged = |path: &&PathBuf| {
-        // Files are staged beside their target, those of a table or of partitions in their directory.
+        // Files are staged beside their target, those of a table or of partitions in their
+        // directory.
         let place = path.ancestors().nth(2);
         let is_near = place == target.parent() || place == Some(target);
         temp::is_temporary(path)
@@ -72,8 +75,9 @@ fn forbidden_effect(root: &Path, effect: &LocalEffect) -> Option<String> {
     Some(format!("move `{}`", other.display()))
 }
 
-/// Whether a sink could write to `target`. The path must be inside the workspace and must not contain links. It must not be hidden, except
-/// for the quarantine of a run, and it must not be a source file or the manifest of the workspace.
+/// Whether a sink could write to `target`. The path must be inside the workspace and must not
+/// contain links. It must not be hidden, except for the quarantine of a run, and it must not be a
+/// source file or the manifest of the workspace.
 fn may_write(root: &Path, target: &Path) -> bool {
     let plain = target.is_absolute()
         && !target

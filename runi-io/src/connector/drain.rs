@@ -41,7 +41,8 @@ pub fn read_all<E: From<StorageError>>(
     )
 }
 
-/// Calls `each` with all batches, and returns the files. There are none if nothing exists at the location.
+/// Calls `each` with all batches, and returns the files. There are none if nothing exists at the
+/// location.
 pub fn drain<E: From<StorageError>>(
     source: Result<OpenSource, StorageError>,
     each: &mut dyn FnMut(DecodedBatch) -> Result<(), E>,

@@ -79,8 +79,8 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Creates a connector without capabilities. `name` identifies it in commit journals, so it must
-    /// be unique and stable.
+    /// Creates a connector without capabilities. `name` identifies it in commit journals, so it
+    /// must be unique and stable.
     #[must_use]
     pub fn new(name: &'static str, handles: fn(&DataLocation) -> bool) -> Self {
         Self {

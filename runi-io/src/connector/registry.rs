@@ -51,7 +51,8 @@ impl Connectors {
         self
     }
 
-    /// Lets all sinks write to another location than their own. Sources read there what exists, and everything else from its own location.
+    /// Lets all sinks write to another location than their own. Sources read there what exists, and
+    /// everything else from its own location.
     #[must_use]
     pub fn with_outputs(self, outputs: OwnLocation) -> Self {
         Self {
@@ -60,7 +61,8 @@ impl Connectors {
         }
     }
 
-    /// Where the keys of encrypted files come from, by the references of their secrets. `root` is the workspace.
+    /// Where the keys of encrypted files come from, by the references of their secrets. `root` is
+    /// the workspace.
     #[must_use]
     pub fn with_secrets(
         self,
@@ -118,8 +120,8 @@ impl Connectors {
             .rfind(|connector| connector.name == name)
     }
 
-    /// An opaque string that changes with the rows of a source. `None` if it is unknown, and after an
-    /// error, which reading the source reports.
+    /// An opaque string that changes with the rows of a source. `None` if it is unknown, and after
+    /// an error, which reading the source reports.
     #[must_use]
     pub fn version(&self, spec: &SourceSpec<'_>) -> Option<String> {
         if spec.location.format.is_table() {

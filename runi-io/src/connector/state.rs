@@ -20,7 +20,8 @@ pub struct StateTarget<'a> {
 }
 
 impl StateTarget<'_> {
-    /// The path or the address of the directory with the markers. Each of them is the name of an empty file, so one listing reads them all.
+    /// The path or the address of the directory with the markers. Each of them is the name of an
+    /// empty file, so one listing reads them all.
     pub fn marker_directory(&self) -> String {
         let writer_id = blake3::hash(self.writer_id.as_bytes()).to_hex();
         format!(

@@ -1,8 +1,9 @@
 //! Columns of the type `json`.
 //!
-//! In the engine, such a column is a struct with one field, which has the compact text of each value. So its type differs from that of a
-//! `string` wherever DataFusion takes it, which loses the metadata of fields (ADR 0088). Parquet and Arrow files have the plain text, and
-//! mark it with the canonical extension `arrow.json`.
+//! In the engine, such a column is a struct with one field, which has the compact text of each
+//! value. So its type differs from that of a `string` wherever DataFusion takes it, which loses the
+//! metadata of fields (ADR 0088). Parquet and Arrow files have the plain text, and mark it with the
+//! canonical extension `arrow.json`.
 
 mod scan;
 mod text;
@@ -158,7 +159,8 @@ pub fn restored_rows(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     batch_of(Arc::new(schema), columns, batch.num_rows())
 }
 
-/// A cast that also converts texts to `json` and back, at any depth. Invalid texts become null, and their rows are returned too.
+/// A cast that also converts texts to `json` and back, at any depth. Invalid texts become null, and
+/// their rows are returned too.
 pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuffer), ArrowError> {
     let (from, rows) = (column.data_type(), column.len());
     let valid = |column: ArrayRef| Ok((column, BooleanBuffer::new_unset(rows)));
@@ -287,7 +289,8 @@ struct RawJsonEncoder(StringViewArray);
 
 impl Encoder for RawJsonEncoder {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
-        // SQL can build a struct of this shape from any text, which must not become a part of the record around it.
+        // SQL can build a struct of this shape from any text, which must not become a part of the
+        // record around it.
         let text = self.0.value(row);
         match JsonText::parse(text) {
             Some(value) => out.extend_from_slice(value.compact().as_bytes()),

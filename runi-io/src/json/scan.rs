@@ -1,4 +1,5 @@
-//! A strict JSON scanner (RFC 8259). It returns the position of each value as a [`CellSpan`] and allocates nothing.
+//! A strict JSON scanner (RFC 8259). It returns the position of each value as a [`CellSpan`] and
+//! allocates nothing.
 
 use crate::cell::{CellKind, CellSpan};
 
@@ -7,7 +8,8 @@ const MAX_DEPTH: u32 = 128;
 
 /// Receives the entries of an object.
 pub trait EntryVisitor {
-    /// The key that probably comes next, with its quotes. Comparing it is faster than searching for the end of an unknown key.
+    /// The key that probably comes next, with its quotes. Comparing it is faster than searching for
+    /// the end of an unknown key.
     fn next_key(&self) -> Option<&[u8]> {
         None
     }
@@ -326,8 +328,8 @@ fn ignore(_: CellSpan) {}
 
 /// The number of bytes before the first quote, backslash or control character.
 ///
-/// Compares eight bytes at a time, with `haszero` and `hasless` of Sean Anderson's "Bit Twiddling Hacks". These can also mark bytes after
-/// the first match, but never before it.
+/// Compares eight bytes at a time, with `haszero` and `hasless` of Sean Anderson's "Bit Twiddling
+/// Hacks". These can also mark bytes after the first match, but never before it.
 #[inline]
 fn plain_length(text: &[u8]) -> usize {
     const ONES: u64 = u64::MAX / 255;

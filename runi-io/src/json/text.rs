@@ -1,4 +1,5 @@
-//! JSON values as slices of their text. They are never converted to floats or trees, so numbers keep all digits and keys keep their order.
+//! JSON values as slices of their text. They are never converted to floats or trees, so numbers
+//! keep all digits and keys keep their order.
 
 use super::scan::JsonScanner;
 use crate::cell::{CellKind, CellSpan, MAX_BYTES};
@@ -91,7 +92,8 @@ impl<'a> JsonText<'a> {
         if is_valid { entries } else { Vec::new() }
     }
 
-    /// The text with sorted keys and the same escapes for the same characters. The scanner limits the depth of the recursion.
+    /// The text with sorted keys and the same escapes for the same characters. The scanner limits
+    /// the depth of the recursion.
     pub(crate) fn sorted(self) -> String {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
         if self.0.starts_with('[') {

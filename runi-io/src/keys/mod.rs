@@ -1,9 +1,10 @@
 //! 128-bit identities for the values of keys.
 //!
-//! If the columns of a key have at most 16 bytes in total (two 64-bit integers, for example), the identity contains the values, so
-//! different keys always have different identities. For text and larger keys, the identity is the first 128 bits of the BLAKE3 hash of
-//! Arrow's row format. For n different keys, the probability of a collision is below n² / 2¹²⁹, which is 1.5 · 10⁻²¹ for 10⁹ rows. It is
-//! not feasible to construct a collision.
+//! If the columns of a key have at most 16 bytes in total (two 64-bit integers, for example), the
+//! identity contains the values, so different keys always have different identities. For text and
+//! larger keys, the identity is the first 128 bits of the BLAKE3 hash of Arrow's row format. For n
+//! different keys, the probability of a collision is below n² / 2¹²⁹, which is 1.5 · 10⁻²¹ for 10⁹
+//! rows. It is not feasible to construct a collision.
 
 mod spill;
 
@@ -48,7 +49,8 @@ impl KeyIdentities {
         Ok(Self { types, method })
     }
 
-    /// Returns one identity per row; `None` if a column is null or its value does not fit the type of the key.
+    /// Returns one identity per row; `None` if a column is null or its value does not fit the type
+    /// of the key.
     pub fn compute(&self, columns: &[ArrayRef]) -> Result<Vec<Option<u128>>, StorageError> {
         self.try_compute(columns)
             .map_err(StorageError::context("cannot check a key"))
@@ -90,7 +92,8 @@ fn comparable_type(ty: DataType) -> DataType {
     }
 }
 
-/// The width of a type in bytes, if equal values always have equal bits. Floats do not, because they have two zeros and many NaNs.
+/// The width of a type in bytes, if equal values always have equal bits. Floats do not, because
+/// they have two zeros and many NaNs.
 fn exact_width(ty: &DataType) -> Option<usize> {
     ty.primitive_width().filter(|_| !ty.is_floating())
 }
@@ -169,12 +172,14 @@ fn push(identity: &mut u128, value: &[u8]) {
     wide.iter_mut()
         .zip(value)
         .for_each(|(to, from)| *to = *from);
-    // The shift is 128 bits only if there is a single column of 16 bytes. Then the previous identity is 0.
+    // The shift is 128 bits only if there is a single column of 16 bytes. Then the previous
+    // identity is 0.
     *identity =
         identity.checked_shl(value.len() as u32 * 8).unwrap_or(0) | u128::from_le_bytes(wide);
 }
 
-/// Distributes similar numbers over all bits. Every step is reversible, so different numbers stay different.
+/// Distributes similar numbers over all bits. Every step is reversible, so different numbers stay
+/// different.
 fn mix(mut value: u128) -> u128 {
     const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
     value ^= value >> 64;
@@ -203,7 +208,8 @@ pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError
         u64::MAX
     };
 
-    // Each type of numbers and times fits into one of these, but large unsigned integers do not fit into the second one.
+    // Each type of numbers and times fits into one of these, but large unsigned integers do not fit
+    // into the second one.
     if *column.data_type() == DataType::UInt64 {
         return Ok(column
             .as_primitive::<UInt64Type>()
@@ -214,7 +220,8 @@ pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError
 
     if column.data_type().is_floating() {
         let floats = cast(column, &DataType::Float64).map_err(error())?;
-        // The bits of positive floats have their order, and those of negative ones the reverse order.
+        // The bits of positive floats have their order, and those of negative ones the reverse
+        // order.
         let rank = |value: f64| {
             if value.is_sign_negative() {
                 !value.to_bits()

@@ -4,7 +4,8 @@ use crate::error::StorageError;
 use crate::sealed::SealedFile;
 use std::path::{Path, PathBuf};
 
-/// The number of partitions. The first bits of an identity select the partition. With 10⁹ rows, each one has less than 100 MiB.
+/// The number of partitions. The first bits of an identity select the partition. With 10⁹ rows,
+/// each one has less than 100 MiB.
 pub const PARTITIONS: usize = 256;
 /// The number of words of an identity.
 const IDENTITY: usize = 2;
@@ -27,7 +28,8 @@ struct KeySpill {
 }
 
 impl KeyPartitions {
-    /// Each entry has the identity of a key and `further` words. `budget` is the memory limit in bytes. Temporary files are created in `dir`.
+    /// Each entry has the identity of a key and `further` words. `budget` is the memory limit in
+    /// bytes. Temporary files are created in `dir`.
     pub fn new(further: usize, budget: usize, dir: &Path) -> Self {
         let width = IDENTITY + further;
         let partition_limit = (budget / PARTITIONS / size_of::<u64>() / width).max(1) * width;
@@ -77,7 +79,8 @@ impl KeyPartitions {
         Ok(())
     }
 
-    /// Removes all entries of one partition, and returns each with its identity and its further words.
+    /// Removes all entries of one partition, and returns each with its identity and its further
+    /// words.
     pub fn take(&mut self, partition: usize) -> Result<PartitionEntries, StorageError> {
         let mut words = self
             .entries
@@ -146,7 +149,8 @@ impl KeyPartitions {
     }
 }
 
-/// The entries of a batch, by partition. Several threads can collect them before they wait for the [`KeyPartitions`].
+/// The entries of a batch, by partition. Several threads can collect them before they wait for the
+/// [`KeyPartitions`].
 pub struct BatchEntries {
     width: usize,
     entries: Vec<Vec<u64>>,

@@ -1,4 +1,5 @@
-//! Runs the requests to stores and databases in threads of their own, because the caller may already be inside an async runtime.
+//! Runs the requests to stores and databases in threads of their own, because the caller may
+//! already be inside an async runtime.
 
 mod blocking;
 

@@ -1,6 +1,7 @@
 //! The keys of encrypted Parquet files.
 //!
-//! The Parquet library keeps copies of a key while it reads or writes a file, and does not wipe them. All others are wiped.
+//! The Parquet library keeps copies of a key while it reads or writes a file, and does not wipe
+//! them. All others are wiped.
 
 use super::{SecretOrigin, read_secret};
 use crate::error::StorageError;
@@ -35,7 +36,8 @@ impl FileKey {
         });
         let bytes = bytes.ok_or_else(|| StorageError::Secret {
             reference: reference.to_owned(),
-            message: "the key of a Parquet file has 16 or 32 bytes, as hexadecimal digits or in base64; `openssl rand -hex 32` makes one"
+            message: "the key of a Parquet file has 16 or 32 bytes, as hexadecimal digits or in \
+                 base64; `openssl rand -hex 32` makes one"
                 .to_owned(),
         })?;
         Ok(Self {

@@ -10,22 +10,28 @@ pub const NO_CHECKPOINT: i64 = 0;
 
 /// Tells a sink that adds rows whether it has added them already.
 ///
-/// Only the last batch of a writer is compared. So inputs A, then B, then A again are three batches.
+/// Only the last batch of a writer is compared. So inputs A, then B, then A again are three
+/// batches.
 #[derive(Debug, Clone, Default)]
 pub struct BatchIdentity {
     /// The project, the environment, the scenario and its interval.
     pub writer_id: String,
-    /// Whether the writer has only one batch, because it is that of an interval. Other inputs then replace its rows.
+    /// Whether the writer has only one batch, because it is that of an interval. Other inputs then
+    /// replace its rows.
     pub is_only: bool,
-    /// Whether the rows of an interval are replaced even if nothing has changed. For a run that reads itself, whether it is written.
+    /// Whether the rows of an interval are replaced even if nothing has changed. For a run that
+    /// reads itself, whether it is written.
     pub is_forced: bool,
-    /// Whether the run reads what a sink held before. Then its rows complement those of the last run, and do not replace them.
+    /// Whether the run reads what a sink held before. Then its rows complement those of the last
+    /// run, and do not replace them.
     pub reads_itself: bool,
-    /// `None` if this is unknown, or if the run has failed and only publishes its quarantine. Such rows are always added.
+    /// `None` if this is unknown, or if the run has failed and only publishes its quarantine. Such
+    /// rows are always added.
     pub identity: Option<BatchRecord>,
     /// `None` unless the run has succeeded, and a source has `since=`.
     pub checkpoint: Option<CheckpointChange>,
-    /// For each sink that finds earlier rows by a hash or a token, a positive number that tells its mask key from others.
+    /// For each sink that finds earlier rows by a hash or a token, a positive number that tells its
+    /// mask key from others.
     pub mask_keys: BTreeMap<String, i64>,
 }
 
@@ -46,8 +52,8 @@ pub struct CheckpointChange {
     pub next: Option<NewCheckpoint>,
 }
 
-/// A checkpoint that a table stores in the same commit as the rows. [`Connector::checkpoint`](crate::connector::Connector::checkpoint) returns its
-/// bytes later.
+/// A checkpoint that a table stores in the same commit as the rows.
+/// [`Connector::checkpoint`](crate::connector::Connector::checkpoint) returns its bytes later.
 #[derive(Debug, Clone)]
 pub struct NewCheckpoint {
     /// A positive number.
@@ -84,9 +90,11 @@ pub enum BatchDecision {
 }
 
 impl BatchIdentity {
-    /// Names the rows with this `digest` for a receiver that may get them twice. With `again`, they are meant to be new ones.
+    /// Names the rows with this `digest` for a receiver that may get them twice. With `again`, they
+    /// are meant to be new ones.
     pub fn delivery(&self, sink: &str, again: bool, run_id: &str, digest: &str) -> String {
-        // A run that is tried again has another ID, so the ID only counts if nothing tells that the batch is the same.
+        // A run that is tried again has another ID, so the ID only counts if nothing tells that the
+        // batch is the same.
         let origin = self
             .identity
             .as_ref()
@@ -122,8 +130,9 @@ impl BatchIdentity {
         }
     }
 
-    /// Compares the batch with the last one that a table seems to have got under another name, which had these `inputs`. This is not certain
-    /// enough to replace rows, or to leave them out. `checkpoint` is the ID that the table has.
+    /// Compares the batch with the last one that a table seems to have got under another name,
+    /// which had these `inputs`. This is not certain enough to replace rows, or to leave them out.
+    /// `checkpoint` is the ID that the table has.
     ///
     /// # Errors
     /// When rows could be doubled.
@@ -152,7 +161,8 @@ impl BatchIdentity {
         Ok(())
     }
 
-    /// Compares the batch with the last one of the same sink, if the table has one. `again` is whether to write rows that the table has.
+    /// Compares the batch with the last one of the same sink, if the table has one. `again` is
+    /// whether to write rows that the table has.
     ///
     /// # Errors
     /// When rows would be doubled or missing.
@@ -179,7 +189,8 @@ impl BatchIdentity {
         }) = &self.checkpoint
         {
             if *is_idle && mode.keeps_rows() && mode.delete().is_none() {
-                // Readers expect a new field of the contract, also on a day without rows. Another run may have added it just now.
+                // Readers expect a new field of the contract, also on a day without rows. Another
+                // run may have added it just now.
                 return Ok(if lacks_columns && found.get(sink) == Some(&checkpoint) {
                     BatchDecision::Write
                 } else {
@@ -217,7 +228,8 @@ impl BatchIdentity {
         let is_same = |last: LastBatch| {
             self.identity.is_some() && last.has_same_inputs && last.has_same_scenario && !is_needed
         };
-        // Its rows are computed from those of the last run, so they would count the same inputs twice.
+        // Its rows are computed from those of the last run, so they would count the same inputs
+        // twice.
         if self.reads_itself && !again && last.is_some_and(is_same) {
             return Ok(BatchDecision::Skip);
         }
@@ -240,28 +252,34 @@ impl BatchIdentity {
 #[derive(Debug, thiserror::Error)]
 pub enum BatchConflict {
     #[error(
-        "the keys of its table were hashed with another `mask_key`, so no row would be replaced. A generated key exists only in one \
-                     `.runi`; name the earlier key in `[env.NAME.secrets]`, or delete the table and load it again"
+        "the keys of its table were hashed with another `mask_key`, so no row would be replaced. \
+         A generated key exists only in one `.runi`; name the earlier key in \
+         `[env.NAME.secrets]`, or delete the table and load it again"
     )]
     MaskKeyChanged,
 
     #[error(
-        "`--rerun` reads everything, so the table would get its rows a second time; run without `--rerun`, or remove the rows first"
+        "`--rerun` reads everything, so the table would get its rows a second time; run without \
+         `--rerun`, or remove the rows first"
     )]
     RerunWouldDuplicate,
 
     #[error(
-        "another run has written to the table since this one started; run again to go on from there"
+        "another run has written to the table since this one started; run again to go on from \
+         there"
     )]
     ConcurrentRun,
 
     #[error(
-        "the table has rows of earlier runs without `since=`, so it does not know what they have read; run once with the \
-                            same inputs as the last of them, or with `--rerun` to add all rows; if a database has restored only this \
-                            table, also restore the checkpoints that Runi keeps there"
+        "the table has rows of earlier runs without `since=`, so it does not know what they have \
+         read; run once with the same inputs as the last of them, or with `--rerun` to add all \
+         rows; if a database has restored only this table, also restore the checkpoints that \
+         Runi keeps there"
     )]
     MissingCheckpoint,
 
-    #[error("the table seems to have received these rows under another name; {}rename it back, or, if the sources still have all of its rows, empty it for a full refresh. `--rerun={sink}` adds the rows in any case", if *has_intervals { "choose later intervals with `--start`, " } else { "" })]
+    #[error("the table seems to have received these rows under another name; {}rename it back, \
+         or, if the sources still have all of its rows, empty it for a full refresh. \
+         `--rerun={sink}` adds the rows in any case", if *has_intervals { "choose later intervals with `--start`, " } else { "" })]
     RenamedTable { sink: String, has_intervals: bool },
 }

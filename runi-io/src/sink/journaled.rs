@@ -1,4 +1,5 @@
-//! Erases the `Prepared` type of a sink, so that one journal can hold the outputs of all connectors.
+//! Erases the `Prepared` type of a sink, so that one journal can hold the outputs of all
+//! connectors.
 
 use super::SinkSpec;
 use super::batch::BatchIdentity;

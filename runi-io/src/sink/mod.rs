@@ -35,12 +35,14 @@ pub struct SinkSpec<'a> {
     /// The name of the sink, for messages.
     pub name: &'a str,
     pub location: &'a DataLocation,
-    /// What happens to the existing rows. Only tables can keep some of them. If the mode has a condition to delete rows, the batches have
-    /// one more column at the end, which is true for these rows.
+    /// What happens to the existing rows. Only tables can keep some of them. If the mode has a
+    /// condition to delete rows, the batches have one more column at the end, which is true for
+    /// these rows.
     pub mode: &'a WriteMode,
     /// The earlier names of columns, each with the new one.
     pub renamed: Vec<(String, String)>,
-    /// Whether the columns that [`WriteMode::key`] returns identify a row, also among those of other runs.
+    /// Whether the columns that [`WriteMode::key`] returns identify a row, also among those of
+    /// other runs.
     pub key_is_unique: bool,
     /// The columns that divide a Delta table or a directory of files into partitions.
     pub partition: &'a [String],
@@ -52,15 +54,18 @@ pub struct SinkSpec<'a> {
     pub again: bool,
     /// The workspace. Relative paths start here and must not leave it.
     pub root: &'a Path,
-    /// The columns of all batches. Only the representation of their types may differ, for example views or dictionaries.
+    /// The columns of all batches. Only the representation of their types may differ, for example
+    /// views or dictionaries.
     pub schema: SchemaRef,
-    /// The run, for the log of a Delta table. Files do not contain it, because the same rows must result in the same bytes.
+    /// The run, for the log of a Delta table. Files do not contain it, because the same rows must
+    /// result in the same bytes.
     pub run_id: &'a str,
     /// The key-value metadata of Parquet and Arrow files, in this order.
     pub metadata: Vec<(String, String)>,
     /// The key that encrypts the file. [`Connectors::write`] sets it.
     pub key: Option<FileKey>,
-    /// Set by a signal. A sink that works for a long time stops then with [`StorageError::Interrupted`].
+    /// Set by a signal. A sink that works for a long time stops then with
+    /// [`StorageError::Interrupted`].
     pub interrupt: Arc<AtomicBool>,
     /// The outputs that this run may write at the same time as others.
     pub output_locks: OutputLocks,
@@ -69,7 +74,8 @@ pub struct SinkSpec<'a> {
 }
 
 impl<'a> SinkSpec<'a> {
-    /// Refuses a new column of a database table if readers of the contract need values in its earlier rows. `has` is whether a column exists.
+    /// Refuses a new column of a database table if readers of the contract need values in its
+    /// earlier rows. `has` is whether a column exists.
     pub fn check_new_columns(&self, has: impl Fn(&str) -> bool) -> Result<(), StorageError> {
         if !self.mode.keeps_rows() || self.metadata.iter().all(|(key, _)| key != CONTRACT) {
             return Ok(());
@@ -90,12 +96,14 @@ impl<'a> SinkSpec<'a> {
             {
                 Some((from, _)) => {
                     format!(
-                        "`{from}` is now `{name}`, but the table has the old name; rename its column with `alter table`"
+                        "`{from}` is now `{name}`, but the table has the old name; rename its \
+                         column with `alter table`"
                     )
                 }
                 None if field.is_nullable() => continue,
                 None => format!(
-                    "`{name}` must not be null, but the rows in the table do not have it; add the column with values, or remove `@required`"
+                    "`{name}` must not be null, but the rows in the table do not have it; add \
+                     the column with values, or remove `@required`"
                 ),
             };
             return Err(StorageError::sink(self.name, why));

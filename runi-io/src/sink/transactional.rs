@@ -34,10 +34,12 @@ pub trait TransactionalSink: Debug + Send + Sync {
         spec: &SinkSpec<'_>,
     ) -> Result<Box<dyn SinkWriter<Self::Prepared>>, StorageError>;
 
-    /// Phase two: makes the outputs of one run visible, and returns one result per output, in order.
+    /// Phase two: makes the outputs of one run visible, and returns one result per output, in
+    /// order.
     ///
     /// This must be idempotent, because recovery repeats it after an error or a crash. It must not
-    /// overwrite what another writer has committed since phase one; return [`CommitOutcome::refused`] then.
+    /// overwrite what another writer has committed since phase one; return
+    /// [`CommitOutcome::refused`] then.
     fn commit(&self, prepared: Vec<Self::Prepared>) -> Vec<Result<CommitOutcome, StorageError>>;
 
     /// Updates absolute paths after the workspace was moved between the two phases.
@@ -53,8 +55,8 @@ pub trait TransactionalSink: Debug + Send + Sync {
         Ok(())
     }
 
-    /// Declares which local files the commit changes. An unsigned journal is only recovered if these
-    /// are inside the workspace, and never if this returns `None`.
+    /// Declares which local files the commit changes. An unsigned journal is only recovered if
+    /// these are inside the workspace, and never if this returns `None`.
     fn local_effects(&self, _prepared: &Self::Prepared) -> Option<Vec<LocalEffect>> {
         None
     }
@@ -109,7 +111,8 @@ pub struct LocalEffect {
 /// A completed output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOutput {
-    /// The file, or the directory of the table, without symbolic links. For other connectors, the address.
+    /// The file, or the directory of the table, without symbolic links. For other connectors, the
+    /// address.
     pub path: PathBuf,
     /// The number of bytes that this run has written.
     pub bytes: u64,

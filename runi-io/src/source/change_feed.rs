@@ -19,7 +19,8 @@ pub trait ChangeSource: Debug + Send + Sync {
     ) -> Result<Box<dyn ChangeFeed>, StorageError>;
 }
 
-/// An open connection to the changes of a table. They are in a log of the whole server, whose offsets count bytes.
+/// An open connection to the changes of a table. They are in a log of the whole server, whose
+/// offsets count bytes.
 pub trait ChangeFeed: Send {
     /// The offset at which the log ends now.
     ///
@@ -27,7 +28,8 @@ pub trait ChangeFeed: Send {
     /// When the server cannot be reached.
     fn end(&self) -> Result<u64, StorageError>;
 
-    /// A main clause, if outputs have committed changes after `known`, or any without it. A snapshot would take the log away from them.
+    /// A main clause, if outputs have committed changes after `known`, or any without it. A
+    /// snapshot would take the log away from them.
     ///
     /// # Errors
     /// When the server cannot be reached.
@@ -44,7 +46,8 @@ pub trait ChangeFeed: Send {
         interrupt: &AtomicBool,
     ) -> Result<ChangeBatch, StorageError>;
 
-    /// What some whole transactions after `from` have changed together. All outputs must have committed `from`.
+    /// What some whole transactions after `from` have changed together. All outputs must have
+    /// committed `from`.
     ///
     /// # Errors
     /// As [`ChangeFeed::snapshot`].
@@ -78,7 +81,8 @@ pub struct FeedLimits {
 pub struct FeedCursor {
     /// The stream has all transactions that have committed before this offset.
     pub offset: u64,
-    /// The digest of everything that can change the rows without a trace in the log, such as the types of the columns.
+    /// The digest of everything that can change the rows without a trace in the log, such as the
+    /// types of the columns.
     pub table: String,
     /// The later transactions that it has too, because they are in its snapshot.
     pub included: Option<SnapshotTransactions>,
@@ -106,13 +110,15 @@ pub enum FeedUpdate {
 
 #[derive(Debug)]
 pub struct ChangeBatch {
-    /// First the rows that are gone, with the field `_deleted`, and then the new ones. An update is one of each.
+    /// First the rows that are gone, with the field `_deleted`, and then the new ones. An update is
+    /// one of each.
     pub rows: OpenSource,
     pub count: u64,
     /// The place after them.
     pub cursor: FeedCursor,
     /// The bytes of the log that the server keeps for this stream.
     pub retained: u64,
-    /// One for each stream for which it keeps so much that somebody should know. Each begins with its code.
+    /// One for each stream for which it keeps so much that somebody should know. Each begins with
+    /// its code.
     pub warnings: Vec<String>,
 }

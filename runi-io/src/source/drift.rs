@@ -53,7 +53,8 @@ pub enum SchemaDrift {
         /// The field.
         to: String,
     },
-    /// The file is empty but should start with a header. It may belong to a day without rows, or it may be truncated.
+    /// The file is empty but should start with a header. It may belong to a day without rows, or it
+    /// may be truncated.
     NoHeader,
     /// Drift of one file of a source with several files.
     InFile {
@@ -181,7 +182,8 @@ pub fn check(
     })
 }
 
-/// The drift that counts for the results of a plugin. As in JSON, columns have no order, their names and types may quote values, and a page need not have all.
+/// The drift that counts for the results of a plugin. As in JSON, columns have no order, their
+/// names and types may quote values, and a page need not have all.
 pub fn of_plugin(spec: &SourceSpec<'_>, found: Vec<SchemaDrift>, pages: usize) -> Vec<SchemaDrift> {
     let is_sensitive = spec.has_sensitive_fields();
     let counts = |drift: &SchemaDrift| {
@@ -241,7 +243,8 @@ pub struct ColumnMatch {
 }
 
 impl ColumnMatch {
-    /// Matches columns by name. Uses an old name if `@renamed_from` still allows it and the new name is missing.
+    /// Matches columns by name. Uses an old name if `@renamed_from` still allows it and the new
+    /// name is missing.
     pub fn by_name(contract: &Contract, columns: &[String]) -> Self {
         let mut matched = Self::default();
         let fields: NameIndex = contract
@@ -282,8 +285,8 @@ impl ColumnMatch {
             matched.fields.push(field);
         }
 
-        // A file without any known column probably has no header, and the names of its columns are values. The same applies if a sensitive
-        // field is missing.
+        // A file without any known column probably has no header, and the names of its columns are
+        // values. The same applies if a sensitive field is missing.
         let sensitive: HashSet<String> = contract.sensitive_fields().into_iter().collect();
         let missing: Vec<&Field> = contract
             .fields

@@ -1,4 +1,5 @@
-//! The files that connectors find and formats read: a name, a size, and bytes that can be read at any offset.
+//! The files that connectors find and formats read: a name, a size, and bytes that can be read at
+//! any offset.
 
 use super::SourceSpec;
 use crate::error::StorageError;
@@ -22,12 +23,13 @@ pub trait Blob: Debug + Send + Sync {
     /// When the system or the service reports an error.
     fn open(&self) -> io::Result<Arc<dyn ReadAt>>;
 
-    /// Whether the file is the same as when it was found. Compare something that changes with every write, such as the modification time
-    /// or the `ETag` of an object. A run reads some files twice and fails if this returns false.
+    /// Whether the file is the same as when it was found. Compare something that changes with every
+    /// write, such as the modification time or the `ETag` of an object. A run reads some files
+    /// twice and fails if this returns false.
     fn is_unchanged(&self) -> bool;
 
-    /// When the file was last changed, or later. `since=last` leaves out files that are older than the run that has read them. If this is
-    /// `None`, it compares their content.
+    /// When the file was last changed, or later. `since=last` leaves out files that are older than
+    /// the run that has read them. If this is `None`, it compares their content.
     fn changed_at(&self) -> Option<SystemTime> {
         None
     }
@@ -46,8 +48,8 @@ pub trait ReadAt: Send + Sync {
     /// When the system or the service reports an error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Announces that this range will be read from its start to its end. A service can then send it in parts of `part` bytes, before they
-    /// are needed.
+    /// Announces that this range will be read from its start to its end. A service can then send it
+    /// in parts of `part` bytes, before they are needed.
     fn expect(&self, _range: Range<u64>, _part: u64) {}
 }
 
@@ -95,8 +97,10 @@ pub struct DataFile {
 }
 
 impl DataFile {
-    /// Describes a file. Messages and the run log show `name`. `bytes` is the stored size. The compression is usually that of the source,
-    /// [`SourceSpec::compression`](super::SourceSpec::compression). If it is `Auto`, the extension of `name` determines it.
+    /// Describes a file. Messages and the run log show `name`. `bytes` is the stored size. The
+    /// compression is usually that of the source,
+    /// [`SourceSpec::compression`](super::SourceSpec::compression). If it is `Auto`, the extension
+    /// of `name` determines it.
     #[must_use]
     pub fn new(
         name: impl Into<Arc<str>>,
@@ -158,8 +162,8 @@ impl DataFile {
         self.blob.modified_at()
     }
 
-    /// Fails if the file was modified, replaced or removed since it was found. Some files are opened more than once, and every read must
-    /// return the same rows.
+    /// Fails if the file was modified, replaced or removed since it was found. Some files are
+    /// opened more than once, and every read must return the same rows.
     pub fn check_unchanged(&self, source: &str) -> Result<(), StorageError> {
         if self.blob.is_unchanged() {
             return Ok(());
@@ -294,10 +298,9 @@ impl DataFile {
     pub fn invalid_text(&self) -> String {
         match self.shape().and_then(|shape| shape.encoding.as_ref()) {
             Some(encoding) => format!("has bytes that are not valid in the encoding `{encoding}`"),
-            None => {
-                "is not UTF-8; name its encoding in the source, such as `encoding=\"windows-1252\"`"
-                    .to_owned()
-            }
+            None => "is not UTF-8; name its encoding in the source, such as \
+                 `encoding=\"windows-1252\"`"
+                .to_owned(),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The local disk. A path is a file, a directory or a glob pattern. Relative paths must stay inside the workspace.
+//! The local disk. A path is a file, a directory or a glob pattern. Relative paths must stay inside
+//! the workspace.
 
 use super::SourceSpec;
 use super::delta_guard::{DELTA_LOG, reject_delta_files};
@@ -29,7 +30,8 @@ struct FileVersion {
     bytes: u64,
     /// `None` if the system does not support it.
     modified: Option<SystemTime>,
-    /// The device, the inode and the time of its last change. A copy can have the size and the modification time of another file.
+    /// The device, the inode and the time of its last change. A copy can have the size and the
+    /// modification time of another file.
     #[cfg(unix)]
     inode: (u64, u64, i64, i64),
 }
@@ -78,7 +80,8 @@ impl Blob for LocalFile {
     }
 }
 
-/// When a file was last written, moved or linked. A copy can have the modification time of another file.
+/// When a file was last written, moved or linked. A copy can have the modification time of another
+/// file.
 fn changed_at(file: &Metadata, link: &Metadata) -> Option<SystemTime> {
     #[cfg(unix)]
     let changes = {
@@ -157,7 +160,8 @@ impl DataFile {
 /// Finds the files of a source, sorted by path.
 ///
 /// # Errors
-/// When there is no file, the path leaves the workspace, the glob pattern is invalid or a directory cannot be read.
+/// When there is no file, the path leaves the workspace, the glob pattern is invalid or a directory
+/// cannot be read.
 pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
     let pattern = spec.location.path.as_str();
     let full = resolve(spec)?;
@@ -174,7 +178,8 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
     } else if full.is_file() {
         paths.push(full);
     } else if full.exists() {
-        let message = "is a pipe, a socket or a device; copy the data to a regular file, because a run may read it twice";
+        let message = "is a pipe, a socket or a device; copy the data to a regular file, because \
+             a run may read it twice";
         return Err(spec.bad_input(pattern, message));
     } else if is_glob(pattern) {
         paths = glob(spec)?;
@@ -185,7 +190,8 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
         return Err(no_input(spec));
     }
 
-    // A file that is not a link is where its directory is. To follow all links for each of 100,000 files would take seconds.
+    // A file that is not a link is where its directory is. To follow all links for each of 100,000
+    // files would take seconds.
     let mut directories: Vec<&Path> = paths.iter().filter_map(|path| path.parent()).collect();
     directories.dedup();
     let outside: BTreeSet<&Path> = directories
@@ -243,7 +249,11 @@ pub fn resolve(spec: &SourceSpec<'_>) -> Result<PathBuf, StorageError> {
 }
 
 fn outside(spec: &SourceSpec<'_>, file: &str) -> StorageError {
-    spec.bad_input(file, "is outside of the workspace; move it inside, or bind the source to an absolute path in an environment")
+    spec.bad_input(
+        file,
+        "is outside of the workspace; move it inside, or bind the source to an \
+         absolute path in an environment",
+    )
 }
 
 /// Checks the target of symbolic links: a link must not lead a relative path out of the workspace.
@@ -292,7 +302,8 @@ pub fn data_file(spec: &SourceSpec<'_>, path: PathBuf) -> Result<DataFile, Stora
     DataFile::local(path, name, spec.compression())
 }
 
-/// Directories and globs skip these names, because other tools use them for logs and temporary files.
+/// Directories and globs skip these names, because other tools use them for logs and temporary
+/// files.
 fn is_hidden(name: &str) -> bool {
     name.starts_with(['.', '_'])
 }
@@ -310,7 +321,8 @@ pub fn walk(
             continue;
         }
         let kind = entry.file_type().map_err(StorageError::io("read", &path))?;
-        // This follows links to files but not to directories, so a link cannot cause an endless loop.
+        // This follows links to files but not to directories, so a link cannot cause an endless
+        // loop.
         if kind.is_dir() {
             walk(&path, include_hidden, found)?;
         } else if kind.is_file() || path.is_file() {

@@ -1,4 +1,5 @@
-//! Reads files and converts them to typed batches. Several workers decode pieces of a source in parallel.
+//! Reads files and converts them to typed batches. Several workers decode pieces of a source in
+//! parallel.
 //!
 //! ```text
 //! open         compares the columns of the files with the contract
@@ -6,9 +7,11 @@
 //! next_batch   parallel: converts cells to the types of the contract
 //! ```
 //!
-//! Each record of a source becomes either one row of a batch or one [`MalformedRecord`]. If a cell cannot be converted to the type of its field,
-//! it is null in the batch and listed in [`CellFailures`], so the row can be quarantined with its original text. Values are never rounded
-//! or truncated: a decimal with too many digits, or a time that is more precise than the field, is such a failure.
+//! Each record of a source becomes either one row of a batch or one [`MalformedRecord`]. If a cell
+//! cannot be converted to the type of its field, it is null in the batch and listed in
+//! [`CellFailures`], so the row can be quarantined with its original text. Values are never rounded
+//! or truncated: a decimal with too many digits, or a time that is more precise than the field, is
+//! such a failure.
 
 mod change_feed;
 mod comparison;
@@ -63,8 +66,8 @@ pub trait Source: Debug + Send + Sync {
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError>;
 
-    /// Returns an instance with its own snapshots, or `None` if the source takes none. A run must not
-    /// join the snapshot of a concurrent run, which may predate its upstream's commit.
+    /// Returns an instance with its own snapshots, or `None` if the source takes none. A run must
+    /// not join the snapshot of a concurrent run, which may predate its upstream's commit.
     fn for_run(&self) -> Option<Arc<dyn Source>> {
         None
     }
@@ -96,10 +99,11 @@ pub struct SourceSpec<'a> {
     pub root: &'a Path,
     /// Leaves out the files that an earlier run has read.
     pub read_before: Option<&'a ReadBefore>,
-    /// What is true for all rows that the scenario needs. A connector may leave out others, as long as this does not change which rows are
-    /// duplicates.
+    /// What is true for all rows that the scenario needs. A connector may leave out others, as long
+    /// as this does not change which rows are duplicates.
     pub needed: &'a [ColumnComparison],
-    /// The key of encrypted files. [`Connectors::read`](crate::connector::Connectors::read) sets it.
+    /// The key of encrypted files. [`Connectors::read`](crate::connector::Connectors::read) sets
+    /// it.
     pub key: Option<&'a FileKey>,
     /// Set by a signal. A source that is slow to open then returns [`StorageError::Interrupted`].
     pub interrupt: &'a AtomicBool,
@@ -132,7 +136,8 @@ impl<'a> SourceSpec<'a> {
             .is_some_and(|contract| !contract.sensitive_fields().is_empty())
     }
 
-    /// The error for a file that cannot be read. `message` continues the sentence after the name of the file: "is not UTF-8".
+    /// The error for a file that cannot be read. `message` continues the sentence after the name of
+    /// the file: "is not UTF-8".
     pub fn bad_input(&self, file: &str, message: impl Into<String>) -> StorageError {
         StorageError::BadInput {
             source_name: self.name.to_owned(),
@@ -144,7 +149,8 @@ impl<'a> SourceSpec<'a> {
     /// The files below a directory that have the extension of the format.
     ///
     /// # Errors
-    /// If a file has no extension, but a name such as `000000_0`, as those of Hive and Athena have. Its rows would be left out.
+    /// If a file has no extension, but a name such as `000000_0`, as those of Hive and Athena have.
+    /// Its rows would be left out.
     pub fn files_of_directory<T>(
         &self,
         mut files: Vec<T>,
@@ -170,7 +176,8 @@ impl<'a> SourceSpec<'a> {
             {
                 let directory = self.location.path.trim_end_matches('/');
                 let message = format!(
-                    "has the file `{name}` without an extension; read all files with `path=\"{directory}/**/*\"`, or move it"
+                    "has the file `{name}` without an extension; read all files with \
+                     `path=\"{directory}/**/*\"`, or move it"
                 );
                 return Err(self.bad_input(directory, message));
             }
@@ -180,8 +187,8 @@ impl<'a> SourceSpec<'a> {
         Ok(files)
     }
 
-    /// What is true for all rows that the scenario needs, and also for all rows with the same key. So a file or a partition without such rows
-    /// can be left out.
+    /// What is true for all rows that the scenario needs, and also for all rows with the same key.
+    /// So a file or a partition without such rows can be left out.
     pub fn needed_of_files(&self) -> impl Iterator<Item = &ColumnComparison> {
         let is_in_keys = |column: &String| {
             self.contract
@@ -192,7 +199,8 @@ impl<'a> SourceSpec<'a> {
             .filter(move |comparison| is_in_keys(&comparison.column))
     }
 
-    /// Whether the scenario may need rows with these values, which divide a dataset into partitions.
+    /// Whether the scenario may need rows with these values, which divide a dataset into
+    /// partitions.
     pub fn needs(&self, partition: &HashMap<String, Option<String>>) -> bool {
         let value = |comparison: &ColumnComparison| partition.get(&comparison.column);
         self.needed_of_files().all(|comparison| {
@@ -200,7 +208,8 @@ impl<'a> SourceSpec<'a> {
         })
     }
 
-    /// The declared compression of the files. Binary formats compress their own content, so this is `None` for them.
+    /// The declared compression of the files. Binary formats compress their own content, so this is
+    /// `None` for them.
     #[must_use]
     pub fn compression(&self) -> Compression {
         match self.location.format {
@@ -245,7 +254,8 @@ impl Default for ReadOptions {
 /// A file that was read, for the run log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InputFile {
-    /// Relative to the workspace if the file is inside it. A Delta table is one entry, `path@version`.
+    /// Relative to the workspace if the file is inside it. A Delta table is one entry,
+    /// `path@version`.
     pub path: String,
     /// The stored size, before any decompression.
     pub bytes: u64,
@@ -257,7 +267,8 @@ pub struct InputFile {
 
 /// A source with a known schema. No rows were read yet.
 pub struct OpenSource {
-    /// The schema of all batches: [`contract_schema`] or, without a contract, the columns of the files.
+    /// The schema of all batches: [`contract_schema`] or, without a contract, the columns of the
+    /// files.
     pub schema: SchemaRef,
     /// The drift that the contract allows.
     pub drift: Vec<SchemaDrift>,
@@ -318,11 +329,12 @@ pub trait SourceReader: Send + Sync {
     /// The files that were read. Call it after [`Self::next`] has returned `None`.
     ///
     /// # Errors
-    /// [`StorageError::Changed`] when a file was modified, replaced or removed since the source was opened. Also when a typed file cannot be
-    /// read again for its digest.
+    /// [`StorageError::Changed`] when a file was modified, replaced or removed since the source was
+    /// opened. Also when a typed file cannot be read again for its digest.
     fn finish(&self) -> Result<Vec<InputFile>, StorageError>;
 
-    /// Checks that the files have not changed since the source was opened. Call it after the second pass over a source.
+    /// Checks that the files have not changed since the source was opened. Call it after the second
+    /// pass over a source.
     ///
     /// # Errors
     /// [`StorageError::Changed`] when a file was modified, replaced or removed.
@@ -336,7 +348,8 @@ pub trait SourceReader: Send + Sync {
     /// The stored bytes that were distributed so far, and the stored size of all files.
     fn position(&self) -> (u64, u64);
 
-    /// Whether no two rows can have the same key of the contract, so that nobody has to look for them.
+    /// Whether no two rows can have the same key of the contract, so that nobody has to look for
+    /// them.
     fn has_unique_keys(&self) -> bool {
         false
     }
@@ -347,11 +360,12 @@ pub trait SourcePiece: Send {
     /// The position of the piece in the source, from 0 and without gaps.
     fn seq(&self) -> u64;
 
-    /// Converts the next rows of the piece. `None` at the end. This is the expensive part. Pieces can be decoded in parallel.
+    /// Converts the next rows of the piece. `None` at the end. This is the expensive part. Pieces
+    /// can be decoded in parallel.
     ///
     /// # Errors
-    /// When a typed file is damaged, or the contract does not allow the columns of a record. Invalid text records are not errors but
-    /// [`DecodedBatch::malformed`].
+    /// When a typed file is damaged, or the contract does not allow the columns of a record.
+    /// Invalid text records are not errors but [`DecodedBatch::malformed`].
     fn next_batch(&mut self) -> Result<Option<DecodedBatch>, StorageError>;
 }
 
@@ -366,8 +380,8 @@ pub struct DecodedBatch {
     pub records: u64,
 }
 
-/// The schema that the batches of a source must have. All columns are nullable, even required ones, because rules and not the reader check
-/// for nulls.
+/// The schema that the batches of a source must have. All columns are nullable, even required ones,
+/// because rules and not the reader check for nulls.
 #[must_use]
 pub fn contract_schema(contract: &Contract) -> SchemaRef {
     let fields = contract.fields.iter();
@@ -381,7 +395,8 @@ pub fn contract_schema(contract: &Contract) -> SchemaRef {
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
-/// The size of the batches for `rows` rows: at most `max_rows`, and as equal as possible, to avoid a very small last batch.
+/// The size of the batches for `rows` rows: at most `max_rows`, and as equal as possible, to avoid
+/// a very small last batch.
 pub fn even_batch_rows(rows: usize, max_rows: usize) -> usize {
     let batches = rows.div_ceil(max_rows).max(1);
     rows.div_ceil(batches).max(1)

@@ -1,4 +1,5 @@
-//! Finds names in constant time, because a contract, a header and a JSON object can have many thousands of them.
+//! Finds names in constant time, because a contract, a header and a JSON object can have many
+//! thousands of them.
 
 use std::collections::HashMap;
 

@@ -48,9 +48,11 @@ pub struct ReadBefore {
     privacy: SourcePrivacy,
     /// The workspace.
     root: PathBuf,
-    /// The files that seemed to be newer than the run that has read them, but still have the same content.
+    /// The files that seemed to be newer than the run that has read them, but still have the same
+    /// content.
     confirmed: Mutex<BTreeSet<String>>,
-    /// The files of the batch that the run replaces. A file is removed from here when the run finds that it still has its rows.
+    /// The files of the batch that the run replaces. A file is removed from here when the run finds
+    /// that it still has its rows.
     replaced: Mutex<BTreeMap<String, ReadStamp>>,
 }
 
@@ -91,7 +93,8 @@ impl ReadBefore {
         source: &str,
         files: Vec<DataFile>,
     ) -> Result<Vec<DataFile>, StorageError> {
-        // An erasure may have changed one of these files just now, so this comes after they are listed.
+        // An erasure may have changed one of these files just now, so this comes after they are
+        // listed.
         let (rewrites, mut new) = (InputRewrites::load(&self.root)?, Vec::new());
         for file in files {
             let earlier = lock(&self.replaced).get(&*file.name).cloned();
@@ -107,7 +110,8 @@ impl ReadBefore {
         Ok(new)
     }
 
-    /// What earlier runs have read, as a run knows it that has started at `now`. Later runs need not compare the same files again.
+    /// What earlier runs have read, as a run knows it that has started at `now`. Later runs need
+    /// not compare the same files again.
     pub fn confirmed_at(&self, now: u64) -> ReadInputs {
         let mut read = self.read.clone();
         for name in lock(&self.confirmed).iter() {
@@ -132,7 +136,8 @@ impl ReadBefore {
         self.privacy.shown_path(source, path) != path
     }
 
-    /// Whether a run has read this file as it is now. Only a file that was changed since is read, to compare its content.
+    /// Whether a run has read this file as it is now. Only a file that was changed since is read,
+    /// to compare its content.
     fn has(
         &self,
         source: &str,
@@ -170,12 +175,14 @@ impl ReadBefore {
     }
 }
 
-/// Whoever can read a table can read its position. The hash of a path alone would let them try out values.
+/// Whoever can read a table can read its position. The hash of a path alone would let them try out
+/// values.
 fn hidden_name(path: &str, content: &str) -> String {
     digest(blake3::hash(format!("{path}\0{content}").as_bytes()))
 }
 
-/// Whether a file has the rows that it had with this size and digest. It may have grown, or an erasure may have changed it.
+/// Whether a file has the rows that it had with this size and digest. It may have grown, or an
+/// erasure may have changed it.
 pub fn still_has(
     file: &DataFile,
     bytes: u64,

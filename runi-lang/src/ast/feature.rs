@@ -9,7 +9,8 @@ use runi_model::name::{self, SinkArgs};
 use runi_model::scalar::{Duration, Percent};
 use runi_model::schedule::Schedule;
 
-/// SQL text and its range. The text is a copy of the file's bytes, so that offsets in the text are offsets in the range.
+/// SQL text and its range. The text is a copy of the file's bytes, so that offsets in the text are
+/// offsets in the range.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SpannedSql {
     /// An expression, a `select`, or a name.
@@ -47,7 +48,8 @@ pub struct ScenarioDef {
     pub name: Spanned<String>,
     /// The whole item.
     pub range: TextRange,
-    /// Whether a part could not be read. A source, step or sink may then be missing, and an unknown name may refer to it.
+    /// Whether a part could not be read. A source, step or sink may then be missing, and an unknown
+    /// name may refer to it.
     pub damaged: bool,
     pub doc: String,
     pub module: ModuleTag,
@@ -132,7 +134,8 @@ impl SourceTag {
 pub struct SinkTag {
     pub args: TagArgs,
     pub route: SinkRoute,
-    /// The number of steps above it. The sink reads the last of them, or the first source if there is none.
+    /// The number of steps above it. The sink reads the last of them, or the first source if there
+    /// is none.
     pub after: usize,
     /// Whether the parser reported a problem in it, so that arguments may be missing.
     pub damaged: bool,
@@ -276,7 +279,8 @@ impl GoldenTag {
     /// The arguments that say how rows are compared.
     pub const MODES: [&'static str; 5] = ["order", "key", "columns", "ignore", "tolerance"];
 
-    /// The arguments `<source>=path`. One of the `sources` takes precedence over a setting with its name.
+    /// The arguments `<source>=path`. One of the `sources` takes precedence over a setting with its
+    /// name.
     pub fn named_inputs<'a>(
         &'a self,
         sources: &'a [String],

@@ -1,7 +1,9 @@
-//! The contents of files as plain values. [`crate::lower`] creates them, and every check reads them.
+//! The contents of files as plain values. [`crate::lower`] creates them, and every check reads
+//! them.
 //!
-//! Contracts contain no offsets (see [`ItemSpans`]): two contracts with the same meaning are equal, and an edit that only moves text does not
-//! re-run the checks of other files. Features contain their ranges, because no other file reads them.
+//! Contracts contain no offsets (see [`ItemSpans`]): two contracts with the same meaning are equal,
+//! and an edit that only moves text does not re-run the checks of other files. Features contain
+//! their ranges, because no other file reads them.
 
 mod feature;
 mod step;
@@ -43,9 +45,10 @@ pub struct ContractFile {
 /// The ranges of a file's items, by the paths that [`runi_model::diagnostic::ItemPath`] uses.
 ///
 /// Keys of a contract file: `<Contract>` (its name), `<Contract>/field/<name>` (the field's name),
-/// `<Contract>/field/<name>/type`, `<Contract>/field/<name>/@<tag>`, `<Contract>/@<tag>` (with `#2`, `#3` … for
-/// repeated tags), `<Contract>/rule/<n>` (the title, or the expression), `<Contract>/rule/<n>/sql`.
-/// Keys of a feature file: `Step/<name>` or `Step/<name>@<version>`, `Scenario/<name>`.
+/// `<Contract>/field/<name>/type`, `<Contract>/field/<name>/@<tag>`, `<Contract>/@<tag>` (with
+/// `#2`, `#3` … for repeated tags), `<Contract>/rule/<n>` (the title, or the expression),
+/// `<Contract>/rule/<n>/sql`. Keys of a feature file: `Step/<name>` or `Step/<name>@<version>`,
+/// `Scenario/<name>`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ItemSpans(pub BTreeMap<String, TextRange>);
 

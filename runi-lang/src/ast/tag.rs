@@ -19,7 +19,8 @@ pub struct TagArg {
 pub enum ArgValue {
     /// `"quoted"`, unescaped.
     Text(String),
-    /// Anything without quotes: `csv`, `1%`, `15m`, `2027-03-31`, `markets-data`, `Instrument.symbol`, `true`, `-3.5`.
+    /// Anything without quotes: `csv`, `1%`, `15m`, `2027-03-31`, `markets-data`,
+    /// `Instrument.symbol`, `true`, `-3.5`.
     Word(String),
 }
 

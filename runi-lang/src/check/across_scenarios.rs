@@ -1,5 +1,5 @@
-//! Checks across scenarios: the order of layers, sinks with the same target, and labels that are lost between a sink and the
-//! source that reads its data.
+//! Checks across scenarios: the order of layers, sinks with the same target, and labels that are
+//! lost between a sink and the source that reads its data.
 
 use super::api::{ContractEntry, EndpointFacts, GoldenInput, ScenarioFacts};
 use super::column_match::SourceColumnMatch;
@@ -28,8 +28,9 @@ use std::collections::BTreeMap;
 /// Sinks by path, each with the position of its scenario.
 type SinksByPath<'f> = BTreeMap<&'f str, Vec<(usize, &'f EndpointFacts)>>;
 
-/// Checks all scenarios of a workspace against each other. Each comes with the path of its feature file. `contract` finds a contract by
-/// its name. `denies_inference` is the setting of the workspace.
+/// Checks all scenarios of a workspace against each other. Each comes with the path of its feature
+/// file. `contract` finds a contract by its name. `denies_inference` is the setting of the
+/// workspace.
 #[must_use]
 pub fn check_across_scenarios(
     scenarios: &WorkspaceScenarios<'_>,
@@ -164,7 +165,8 @@ fn real_golden(file: &str, facts: &ScenarioFacts, golden: &GoldenInput) -> Diagn
     }
 }
 
-/// Whether a path leads to Runi's own state. It has quarantined rows, whose labels no contract declares.
+/// Whether a path leads to Runi's own state. It has quarantined rows, whose labels no contract
+/// declares.
 fn reads_state(path: &str, links: &dyn LinkResolver) -> bool {
     let start = if is_glob(path) {
         literal_prefix(path)
@@ -184,7 +186,8 @@ fn reads_state(path: &str, links: &dyn LinkResolver) -> bool {
         .any(is_state)
 }
 
-/// Reports alerts and goldens that would change a file that a scenario reads or writes, or a file in one of its Delta tables.
+/// Reports alerts and goldens that would change a file that a scenario reads or writes, or a file
+/// in one of its Delta tables.
 fn files_with_data(
     scenarios: &WorkspaceScenarios<'_>,
     links: &dyn LinkResolver,
@@ -324,7 +327,8 @@ struct ContractedSource<'f> {
     contract: ContractEntry,
 }
 
-/// Reports labels that are lost when a source reads the data of `labeled`: a field of its contract lacks them.
+/// Reports labels that are lost when a source reads the data of `labeled`: a field of its contract
+/// lacks them.
 ///
 /// `is_sink` tells whether `labeled` writes the data or reads it too.
 fn lost_labels(
@@ -388,7 +392,10 @@ fn lost_labels(
         if has_raw_records {
             problem = problem
                 .with_note("the scenario's herd allows raw records in the quarantine")
-                .with_help(format!("give `{read_as}` the labels of the scenario's sources, or remove `raw_quarantine` from the herd"));
+                .with_help(format!(
+                    "give `{read_as}` the labels of the scenario's sources, or \
+                     remove `raw_quarantine` from the herd"
+                ));
         }
 
         match matching {
@@ -410,9 +417,13 @@ fn lost_labels(
                 };
                 problem = problem
                     .with_note(format!(
-                        "the data is {action} as {written_as} and read here as {read_as}, so any column may contain any of its values"
+                        "the data is {action} as {written_as} and read here as {read_as}, so any \
+                         column may contain any of its values"
                     ))
-                    .with_help(format!("read it {same}, or label every field of `{}`", contract.name));
+                    .with_help(format!(
+                        "read it {same}, or label every field of `{}`",
+                        contract.name
+                    ));
             }
         }
 
@@ -439,7 +450,8 @@ fn lost_label<'l>(
         true => accepts(contract, field, label).is_ok(),
         false => is_as_strict(contract, field, label),
     };
-    // A column that mixes several values can declare only one category of personal data, so one of them is enough.
+    // A column that mixes several values can declare only one category of personal data, so one of
+    // them is enough.
     let is_mixed = matching == SourceColumnMatch::Unknown || from.has_raw_records;
     let mut all_labels = from.labeled.iter().flat_map(|column| &column.labels);
     let has_category =

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Gives checks access to other files. Only [`WorkspaceLookup::step_body`] returns bodies or offsets, so that editing a body does not invalidate
-/// the checks of other files.
+/// Gives checks access to other files. Only [`WorkspaceLookup::step_body`] returns bodies or
+/// offsets, so that editing a body does not invalidate the checks of other files.
 pub trait WorkspaceLookup {
     fn contract(&self, name: &str) -> Option<ContractEntry>;
     /// Every contract's name, for suggestions.
@@ -153,8 +153,8 @@ pub fn step_entry(path: &str, def: &StepDef) -> StepEntry {
 pub struct CheckedFeature {
     /// Sorted by offset.
     pub diagnostics: Vec<Diagnostic>,
-    /// Files and secrets that must exist, without files that a sink of this feature file writes. The compiler does not look for them
-    /// itself.
+    /// Files and secrets that must exist, without files that a sink of this feature file writes.
+    /// The compiler does not look for them itself.
     pub requirements: Vec<RunRequirement>,
     /// One per scenario, in order.
     pub scenarios: Vec<ScenarioFacts>,
@@ -170,7 +170,8 @@ pub struct ScenarioFacts {
     pub sources: Vec<EndpointFacts>,
     /// Its sinks, without those that have errors.
     pub sinks: Vec<EndpointFacts>,
-    /// The files with rows for its goldens, where the golden shows something about sensitive fields of these rows.
+    /// The files with rows for its goldens, where the golden shows something about sensitive fields
+    /// of these rows.
     pub(crate) golden_inputs: Vec<GoldenInput>,
     /// Each file that a golden reads, with the position of this golden in `goldens`.
     pub(crate) golden_reads: Vec<(usize, String, SpanTarget)>,
@@ -202,7 +203,8 @@ pub struct ScenarioFacts {
 }
 
 impl ScenarioFacts {
-    /// The paths that its sources read, apart from earlier outputs of the same scenario. They may be globs.
+    /// The paths that its sources read, apart from earlier outputs of the same scenario. They may
+    /// be globs.
     pub fn inputs(&self) -> impl Iterator<Item = (&str, RecordFormat)> {
         self.sources
             .iter()
@@ -222,7 +224,8 @@ impl ScenarioFacts {
             .chain(alerts)
     }
 
-    /// The paths that its sinks write. A directory with partitions is followed by the glob of its files.
+    /// The paths that its sinks write. A directory with partitions is followed by the glob of its
+    /// files.
     pub fn outputs(&self) -> impl Iterator<Item = &str> {
         self.sinks
             .iter()

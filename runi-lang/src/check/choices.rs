@@ -91,8 +91,8 @@ impl RowChoices {
             .collect()
     }
 
-    /// Removes the labels of a field, given as `field` or `Contract.field`, except from the choices in `inherited`. Returns whether there were
-    /// any.
+    /// Removes the labels of a field, given as `field` or `Contract.field`, except from the choices
+    /// in `inherited`. Returns whether there were any.
     pub(crate) fn release(&mut self, field: &str, inherited: &Self) -> bool {
         let mut is_used = false;
         self.choices.retain_mut(|choice| {
@@ -125,9 +125,11 @@ impl RowChoices {
         is_used
     }
 
-    /// Adds the rules of a contract that set rows aside. `span` is where the contract is used, and `cols` are the columns there.
+    /// Adds the rules of a contract that set rows aside. `span` is where the contract is used, and
+    /// `cols` are the columns there.
     ///
-    /// Whether a source's cell satisfies the rules on its field's own line is public, but not whether a computed cell does.
+    /// Whether a source's cell satisfies the rules on its field's own line is public, but not
+    /// whether a computed cell does.
     pub(crate) fn add_contract(
         &mut self,
         ctx: &CheckContext<'_>,
@@ -230,7 +232,8 @@ impl RowChoices {
     }
 }
 
-/// What it shows which rows have the same value. That a classified dataset has the same row twice is public.
+/// What it shows which rows have the same value. That a classified dataset has the same row twice
+/// is public.
 fn shown_by_equal_cells(col: &TracedColumn) -> PrivacyLabels {
     if col.is_unchanged() {
         col.value.own()
@@ -239,7 +242,8 @@ fn shown_by_equal_cells(col: &TracedColumn) -> PrivacyLabels {
     }
 }
 
-/// Whether a column has the cells of a sensitive field whose own contract has the same rules. Whether a source's cell keeps them is public.
+/// Whether a column has the cells of a sensitive field whose own contract has the same rules.
+/// Whether a source's cell keeps them is public.
 fn has_known_rules(
     ctx: &CheckContext<'_>,
     contract: &Contract,
@@ -258,7 +262,8 @@ fn has_known_rules(
     col.is_unchanged() && follows_from_original().unwrap_or(true)
 }
 
-/// `@unique` on a field's line, and the keys of this field alone, which are the same rule. Each comes with what happens to a row that breaks it.
+/// `@unique` on a field's line, and the keys of this field alone, which are the same rule. Each
+/// comes with what happens to a row that breaks it.
 fn unique_rules<'c>(
     contract: &'c Contract,
     field: &'c Field,
@@ -280,7 +285,8 @@ fn is_unique(contract: &Contract, field: &Field) -> bool {
     unique_rules(contract, field).any(|(_, on_fail)| on_fail != OnFail::Warn)
 }
 
-/// Whether each cell that satisfies the rules of the field `old` also keeps those of `new`, without `@required`. Both come with their contracts.
+/// Whether each cell that satisfies the rules of the field `old` also keeps those of `new`, without
+/// `@required`. Both come with their contracts.
 pub(super) fn follows_from(
     (of_new, new): (&Contract, &Field),
     (of_old, old): (&Contract, &Field),
@@ -340,7 +346,8 @@ pub(super) fn enforced_rules(contract: &Contract, field: &Field) -> EnforcedRule
     }
 }
 
-/// For each sink, the `when` conditions that decide which rows it gets: its own, and those of the same switch before it.
+/// For each sink, the `when` conditions that decide which rows it gets: its own, and those of the
+/// same switch before it.
 pub(crate) fn choices_of_switches(
     checker: &ScenarioChecker<'_, '_>,
     inputs: &[Option<usize>],
@@ -388,8 +395,8 @@ pub(crate) fn choices_of_switches(
     all
 }
 
-/// Adds what the alerts of a scenario show: they tell how many rows were quarantined, and the counts in an `@assert` that is false.
-/// Returns what each of them tells about rows.
+/// Adds what the alerts of a scenario show: they tell how many rows were quarantined, and the
+/// counts in an `@assert` that is false. Returns what each of them tells about rows.
 pub(crate) fn add_alerts(
     checker: &ScenarioChecker<'_, '_>,
     shown: &mut ShownChoices,
@@ -503,7 +510,8 @@ pub(crate) fn has_rules(contract: &Contract) -> bool {
 pub(crate) struct ShownChoices(Vec<(Arc<RowChoice>, BTreeSet<String>, Vec<String>)>);
 
 impl ShownChoices {
-    /// Adds what the rows of `target` show. Its readers may see the fields of `held`, and datasets with this classification.
+    /// Adds what the rows of `target` show. Its readers may see the fields of `held`, and datasets
+    /// with this classification.
     pub(crate) fn add(
         &mut self,
         rows: &RowChoices,

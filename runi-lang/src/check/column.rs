@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-/// A column with everything that the checks know about its values. Copies share their data until one of them changes, because most steps
-/// change few of their columns.
+/// A column with everything that the checks know about its values. Copies share their data until
+/// one of them changes, because most steps change few of their columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TracedColumn(Arc<ColumnTrace>);
 
@@ -91,8 +91,8 @@ impl TracedColumn {
         }
     }
 
-    /// The influence of this column on a value. If an empty text becomes null, a computed text decides where there is a value. So does a
-    /// computed float that may be NaN.
+    /// The influence of this column on a value. If an empty text becomes null, a computed text
+    /// decides where there is a value. So does a computed float that may be NaN.
     fn influence(&self, how: Dependence) -> Influence {
         let is_computed = || {
             self.origins
@@ -121,7 +121,8 @@ impl TracedColumn {
 
     /// The masks that hide the value of a sensitive field in this column.
     pub(crate) fn masks_for(&self, field: &SensitiveField) -> MaskSet {
-        // A column that is only equal to the field has no such origin. What was done to its own value was done to that of the field.
+        // A column that is only equal to the field has no such origin. What was done to its own
+        // value was done to that of the field.
         let all = || {
             self.origins
                 .values()
@@ -137,8 +138,9 @@ impl TracedColumn {
             .all(|influencer| self.masks_for(&influencer.field).has(MaskSet::EVERY))
     }
 
-    /// A source's column without labels whose values are beside those of sensitive fields, so that the results of a mask could be compared: a
-    /// hash tells which are equal, and an aggregate of both which is greater.
+    /// A source's column without labels whose values are beside those of sensitive fields, so that
+    /// the results of a mask could be compared: a hash tells which are equal, and an aggregate of
+    /// both which is greater.
     pub(crate) fn open_origin(&self, mask: &Mask) -> Option<&str> {
         let is_labeled = |origin: &ColumnRef| {
             self.value.iter().any(|known| {
@@ -204,7 +206,8 @@ impl TracedColumn {
         }
     }
 
-    /// Adds a stage to the way of every label. `describe` gets the name of the column, and returns the description and the name of the stage.
+    /// Adds a stage to the way of every label. `describe` gets the name of the column, and returns
+    /// the description and the name of the stage.
     pub(crate) fn add_stage(
         &mut self,
         span: &DiagnosticSpan,
@@ -220,7 +223,8 @@ impl TracedColumn {
     }
 }
 
-/// What the cells of a source's column still have of it. Arithmetic can make a float infinite or NaN because of its value.
+/// What the cells of a source's column still have of it. Arithmetic can make a float infinite or
+/// NaN because of its value.
 pub(super) fn kept_by_source(ty: &DataType) -> MaskSet {
     if has_floats(ty) {
         MaskSet::HASH
@@ -251,8 +255,8 @@ pub(crate) fn labels_of_value(typed: &TypedExpr, cols: &[TracedColumn]) -> Priva
     labels
 }
 
-/// The sensitive fields that decide for which rows an expression fails: `1 / (pay - 5) is null` fails where the pay is 5, although its value
-/// shows only the presence.
+/// The sensitive fields that decide for which rows an expression fails: `1 / (pay - 5) is null`
+/// fails where the pay is 5, although its value shows only the presence.
 pub(crate) fn labels_of_failure(typed: &TypedExpr, cols: &[TracedColumn]) -> PrivacyLabels {
     let mut labels = PrivacyLabels::default();
     typed

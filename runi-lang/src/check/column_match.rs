@@ -1,4 +1,5 @@
-//! Which fields of a reader have the values of a column that another scenario has written, or reads too.
+//! Which fields of a reader have the values of a column that another scenario has written, or reads
+//! too.
 
 use super::api::EndpointFacts;
 use super::labeled::LabeledColumn;

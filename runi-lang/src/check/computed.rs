@@ -1,6 +1,7 @@
-//! What a scenario shows about columns that another one has computed from sensitive data: where they have a value, and whether they keep the
-//! type and the rules of another contract. Both are public for the columns of a source, but not for computed ones. And a mask hides only
-//! certain forms of a value, but a file does not tell the form.
+//! What a scenario shows about columns that another one has computed from sensitive data: where
+//! they have a value, and whether they keep the type and the rules of another contract. Both are
+//! public for the columns of a source, but not for computed ones. And a mask hides only certain
+//! forms of a value, but a file does not tell the form.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
 use super::choices::{EnforcedRules, enforced_rules, follows_from};
@@ -43,7 +44,8 @@ struct ComputedColumn<'f> {
     writer: LabeledEndpoint<'f>,
 }
 
-/// Follows the columns from the sinks that write them to all sources that read them, over any number of scenarios.
+/// Follows the columns from the sinks that write them to all sources that read them, over any
+/// number of scenarios.
 pub(super) fn shown_of_computed<'f>(
     scenarios: &WorkspaceScenarios<'f>,
     sinks: &LabeledSinks<'f>,
@@ -233,8 +235,8 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         }
     }
 
-    /// Reports columns that show where the computed one has a value. Returns those that have its labels, and whether sensitive values decide
-    /// which of their cells are null.
+    /// Reports columns that show where the computed one has a value. Returns those that have its
+    /// labels, and whether sensitive values decide which of their cells are null.
     fn cells(&self, found: &mut LeakCollector) -> Vec<(&'f EndpointFacts, &'f str, bool)> {
         let mut copies = Vec::new();
         for sink in &self.facts.sinks {
@@ -265,8 +267,8 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         presence.source == self.source.view && presence.field == self.name()
     }
 
-    /// Whether the presence of the column depends on sensitive values. If they do not decide which cells are null, only the reader can turn a
-    /// computed text into null.
+    /// Whether the presence of the column depends on sensitive values. If they do not decide which
+    /// cells are null, only the reader can turn a computed text into null.
     fn is_shown(&self, presence: &SourcePresence) -> bool {
         let turns_null = self.source.has_own_nulls || presence.is_blank;
         let masks = self.column.masks;
@@ -275,7 +277,8 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         self.is_of(presence) && (self.column.is_decided || turns_null && is_computed)
     }
 
-    /// What sets rows aside according to the contract of the source, but not according to that of the sink.
+    /// What sets rows aside according to the contract of the source, but not according to that of
+    /// the sink.
     fn new_rule(&self, contract: &dyn Fn(&str) -> Option<ContractEntry>) -> Option<String> {
         let ComputedColumn {
             sink,

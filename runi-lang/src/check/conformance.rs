@@ -58,7 +58,8 @@ fn has_type_of(ctx: &CheckContext<'_>, found: &DataType, field: &Field) -> bool 
         || ctx.engine.widens(found, &field.ty)
 }
 
-/// Checks the columns of a sink: each exists, has the right type, and is not null where the contract requires a value.
+/// Checks the columns of a sink: each exists, has the right type, and is not null where the
+/// contract requires a value.
 pub(crate) fn check_sink_columns(
     ctx: &CheckContext<'_>,
     cols: &[TracedColumn],
@@ -86,7 +87,8 @@ pub(crate) fn check_sink_columns(
     }
 }
 
-/// Applies `@contract` of a step. Invalid rows are quarantined, so later steps can rely on required columns.
+/// Applies `@contract` of a step. Invalid rows are quarantined, so later steps can rely on required
+/// columns.
 pub(crate) fn apply_step_contract(
     ctx: &CheckContext<'_>,
     cols: &mut [TracedColumn],

@@ -75,12 +75,14 @@ impl ContractChecker<'_, '_> {
         ));
     }
 
-    /// The span of a whole tag, for a name inside it. It has no text range, because a fix for the name would replace the whole tag.
+    /// The span of a whole tag, for a name inside it. It has no text range, because a fix for the
+    /// name would replace the whole tag.
     fn whole_tag(&self, tag: &str) -> DiagnosticSpan {
         DiagnosticSpan::item(self.ctx.path, format!("{}/{tag}", self.contract.name))
     }
 
-    /// Reports unknown fields in keys and `@renamed_from`, and fields with reserved or former names.
+    /// Reports unknown fields in keys and `@renamed_from`, and fields with reserved or former
+    /// names.
     fn names(&self) {
         for field in self
             .contract
@@ -132,7 +134,8 @@ impl ContractChecker<'_, '_> {
         }
     }
 
-    /// Rejects JSON in a tag that compares values: the same value has many texts, such as `1` and `1.0`.
+    /// Rejects JSON in a tag that compares values: the same value has many texts, such as `1` and
+    /// `1.0`.
     fn compared(&self, span: &str, tag: &str, column: &str) {
         if let Some(field) = self
             .contract
@@ -309,7 +312,8 @@ impl ContractChecker<'_, '_> {
         }
     }
 
-    /// A default is a literal (JSON for lists, structs and maps), or an expression of the field's type.
+    /// A default is a literal (JSON for lists, structs and maps), or an expression of the field's
+    /// type.
     fn default(&self, default: &str, field: &Field, span: DiagnosticSpan) {
         let text = default.trim();
         if text.eq_ignore_ascii_case("null") {
@@ -435,7 +439,8 @@ impl ContractChecker<'_, '_> {
         }
     }
 
-    /// Reports unknown rules in `@accept`, which would otherwise be noticed only when a breaking change is rejected.
+    /// Reports unknown rules in `@accept`, which would otherwise be noticed only when a breaking
+    /// change is rejected.
     fn accepted(&self) {
         for (i, accept) in self
             .contract

@@ -1,4 +1,5 @@
-//! The context of every check: the current file, the rest of the workspace, the SQL engine, and the diagnostics so far.
+//! The context of every check: the current file, the rest of the workspace, the SQL engine, and the
+//! diagnostics so far.
 
 use super::interval::{BOUNDS, of_tests};
 use super::location::{UndefinedVariable, interpolate};
@@ -22,9 +23,11 @@ pub(crate) struct CheckContext<'a> {
     pub(crate) lookup: &'a dyn WorkspaceLookup,
     pub(crate) engine: &'a dyn SqlEngine,
     diagnostics: RefCell<Vec<Diagnostic>>,
-    /// The current scenario: the index of its first diagnostic, and whether parts of it could not be parsed.
+    /// The current scenario: the index of its first diagnostic, and whether parts of it could not
+    /// be parsed.
     scenario: Cell<(usize, bool)>,
-    /// Whether the current scenario has an interval, so that `${start}` and `${end}` are known only when it runs.
+    /// Whether the current scenario has an interval, so that `${start}` and `${end}` are known only
+    /// when it runs.
     pub(super) has_interval: Cell<bool>,
     /// Whether the current scenario is a stream, whose sinks can add files to a directory.
     pub(super) is_stream: Cell<bool>,
@@ -47,7 +50,8 @@ impl<'a> CheckContext<'a> {
         }
     }
 
-    /// A context for the file `path` with its own diagnostics, for checks whose problems are not reported.
+    /// A context for the file `path` with its own diagnostics, for checks whose problems are not
+    /// reported.
     pub(crate) fn muted<'b>(&self, path: &'b str) -> CheckContext<'b>
     where
         'a: 'b,
@@ -59,7 +63,8 @@ impl<'a> CheckContext<'a> {
         DiagnosticSpan::range(self.path, range)
     }
 
-    /// Starts a scenario. In a damaged one, an unknown name may be defined in the part that could not be parsed.
+    /// Starts a scenario. In a damaged one, an unknown name may be defined in the part that could
+    /// not be parsed.
     pub(crate) fn begin_scenario(&self, scenario: &ScenarioDef) {
         self.scenario
             .set((self.diagnostics.borrow().len(), scenario.damaged));
@@ -67,7 +72,8 @@ impl<'a> CheckContext<'a> {
         self.has_interval.set(scenario.interval.is_some());
     }
 
-    /// Reports a diagnostic. An unknown view is reported once per scenario, however often it is used.
+    /// Reports a diagnostic. An unknown view is reported once per scenario, however often it is
+    /// used.
     pub(crate) fn emit(&self, diagnostic: Diagnostic) {
         let (start, damaged) = self.scenario.get();
         let code = diagnostic.code.as_str();
@@ -133,7 +139,8 @@ impl<'a> CheckContext<'a> {
         self.lookup.contract(args.text("contract")?)
     }
 
-    /// Replaces the variables of the environment in `text`, or reports the first unknown one at `span`.
+    /// Replaces the variables of the environment in `text`, or reports the first unknown one at
+    /// `span`.
     pub(crate) fn interpolate(&self, text: &str, span: &DiagnosticSpan) -> Option<String> {
         let environment = self.lookup.environment();
         match interpolate(text, &environment.vars, self.has_interval.get()) {
@@ -151,7 +158,8 @@ impl<'a> CheckContext<'a> {
         }
     }
 
-    /// The variables of the environment that the SQL of a scenario reads, and the functions of plugins that it calls.
+    /// The variables of the environment that the SQL of a scenario reads, and the functions of
+    /// plugins that it calls.
     pub(crate) fn variables(&self, scenario: &ScenarioDef) -> SqlBindings {
         let vars = &self.lookup.environment().vars;
         let reads = |sql: &SpannedSql, name: &str| {
@@ -200,7 +208,8 @@ impl<'a> CheckContext<'a> {
         Some(typed)
     }
 
-    /// Types a condition and reports its errors. `what` names the condition if it is not boolean, such as ``a `@then` ``.
+    /// Types a condition and reports its errors. `what` names the condition if it is not boolean,
+    /// such as ``a `@then` ``.
     pub(crate) fn condition(
         &self,
         sql: &SpannedSql,
@@ -218,7 +227,8 @@ impl<'a> CheckContext<'a> {
         }
     }
 
-    /// Types a `select` and reports its errors. `is_later_step` returns whether a later step has the given name.
+    /// Types a `select` and reports its errors. `is_later_step` returns whether a later step has
+    /// the given name.
     pub(crate) fn query(
         &self,
         sql: &SpannedSql,
@@ -241,7 +251,8 @@ impl<'a> CheckContext<'a> {
         Some(typed)
     }
 
-    /// Warns about comparisons that are never true, such as of an enum with a value that it does not have.
+    /// Warns about comparisons that are never true, such as of an enum with a value that it does
+    /// not have.
     fn impossible_comparisons(&self, sql: &SpannedSql, found: &[ImpossibleComparison]) {
         for comparison in found {
             let span = self.span(range_in_file(sql, comparison.range.as_ref()));

@@ -1,4 +1,5 @@
-//! The parts of a scenario beside the data flow: thresholds, assertions, alerts, goldens, examples, and names in the prose.
+//! The parts of a scenario beside the data flow: thresholds, assertions, alerts, goldens, examples,
+//! and names in the prose.
 
 use super::api::{EndpointFacts, GoldenInput, RequirementKind};
 use super::choices::RowChoices;
@@ -275,8 +276,9 @@ fn golden(
     })
 }
 
-/// Reports a golden that would store something about sensitive values of real rows, also if it is masked: the cells of a sink, or raw records
-/// of a quarantine. `inputs` are the sources whose rows come from a file of the test.
+/// Reports a golden that would store something about sensitive values of real rows, also if it is
+/// masked: the cells of a sink, or raw records of a quarantine. `inputs` are the sources whose rows
+/// come from a file of the test.
 fn check_golden_leak(
     checker: &mut ScenarioChecker<'_, '_>,
     golden: &GoldenTag,
@@ -444,7 +446,8 @@ fn check_table_header(checker: &ScenarioChecker<'_, '_>, table: &ExampleTable, k
     }
 }
 
-/// Checks the prose. Each name in a code span must be a view, step, sink, column, contract or herd, and each condition must be a check.
+/// Checks the prose. Each name in a code span must be a view, step, sink, column, contract or herd,
+/// and each condition must be a check.
 fn check_prose(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
     let ctx = checker.ctx;
     for line in &checker.scenario.narration {
@@ -528,10 +531,12 @@ fn is_contract_or_field(checker: &ScenarioChecker<'_, '_>, name: &str) -> bool {
         .is_none_or(|(_, field)| entry.binding.contract.field(first_part(field)).is_some())
 }
 
-/// The maximum length of a line that may have a condition. Longer ones are prose, and would only take time.
+/// The maximum length of a line that may have a condition. Longer ones are prose, and would only
+/// take time.
 const MAX_LINE: usize = 500;
 
-/// The condition at the end of a line without backticks, such as `amount > 0` in `every order has amount > 0`.
+/// The condition at the end of a line without backticks, such as `amount > 0` in
+/// `every order has amount > 0`.
 fn condition_in_prose(checker: &ScenarioChecker<'_, '_>, text: &str) -> Option<String> {
     const OPERATORS: [&str; 7] = ["=", "<", ">", "(", " is ", " like ", " between "];
     if text.matches('`').count() % 2 == 1 {
@@ -575,8 +580,8 @@ fn condition_in_prose(checker: &ScenarioChecker<'_, '_>, text: &str) -> Option<S
     found.map(str::to_owned)
 }
 
-/// Whether a code span must be a condition: SQL with a comparison, a logical operator or a call. Paths and names with dashes are valid SQL
-/// too, but not conditions.
+/// Whether a code span must be a condition: SQL with a comparison, a logical operator or a call.
+/// Paths and names with dashes are valid SQL too, but not conditions.
 fn is_condition(checker: &ScenarioChecker<'_, '_>, text: &str) -> bool {
     const OPERATORS: [&str; 7] = ["is", "in", "like", "between", "not", "and", "or"];
     let has_operator = text.contains(['=', '<', '>', '('])

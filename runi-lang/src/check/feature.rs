@@ -110,7 +110,8 @@ pub fn check_feature(
     checked
 }
 
-/// How the outputs of the reusable steps in a feature file depend on what they read, in the order of the steps.
+/// How the outputs of the reusable steps in a feature file depend on what they read, in the order
+/// of the steps.
 #[must_use]
 pub fn step_flows(
     path: &str,

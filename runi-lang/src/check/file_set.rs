@@ -148,7 +148,8 @@ fn tokens(pattern: &str) -> Vec<GlobToken> {
     tokens
 }
 
-/// Whether any text matches both patterns. Searches the pairs of positions that a common text can reach.
+/// Whether any text matches both patterns. Searches the pairs of positions that a common text can
+/// reach.
 fn intersect(a: &[GlobToken], b: &[GlobToken]) -> bool {
     let width = b.len() + 1;
     let mut visited = vec![false; (a.len() + 1) * width];

@@ -1,5 +1,5 @@
-//! How the outputs of a reusable step depend on what it reads. This is all that the checks of other files know about a body: an edit that
-//! does not change it affects only the file of the step.
+//! How the outputs of a reusable step depend on what it reads. This is all that the checks of other
+//! files know about a body: an edit that does not change it affects only the file of the step.
 
 use super::column::{TracedColumn, find, less_certain};
 use super::ctx::CheckContext;
@@ -36,8 +36,8 @@ impl StepFlows {
     }
 }
 
-/// In the names of columns, `$name` is the column that is passed for this parameter. In the names of views, it is the passed view, and an
-/// empty name is the input.
+/// In the names of columns, `$name` is the column that is passed for this parameter. In the names
+/// of views, it is the passed view, and an empty name is the input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StepFlow {
     /// The columns that the body writes, in the order of its output.

@@ -1,7 +1,8 @@
 //! What a scenario needs to follow a PostgreSQL table.
 //!
-//! An update arrives as two rows: the old one with `_deleted`, and then the new one. Both take the same steps, so the first removes exactly what
-//! it has once added. This holds only if each row is processed on its own, and if their order is kept.
+//! An update arrives as two rows: the old one with `_deleted`, and then the new one. Both take the
+//! same steps, so the first removes exactly what it has once added. This holds only if each row is
+//! processed on its own, and if their order is kept.
 
 use super::column::find;
 use super::location::{ResolvedEndpoint, SinkMode};
@@ -196,7 +197,8 @@ fn contract_problem(contract: &Contract) -> Option<(String, String)> {
     if let Some(key) = contract.unique_columns().next() {
         let key = key.join(", ");
         let message = format!(
-            "the old and the new version of a row have the same `{key}`, so it cannot be a key of `{name}`"
+            "the old and the new version of a row have the same `{key}`, so it cannot be a key \
+             of `{name}`"
         );
         return Some((
             message,

@@ -1,4 +1,5 @@
-//! Whether `@mask(generalise, to=…)` makes values of a type coarser. A mask that changes nothing would leak the value.
+//! Whether `@mask(generalise, to=…)` makes values of a type coarser. A mask that changes nothing
+//! would leak the value.
 
 use runi_model::types::DataType;
 
@@ -70,7 +71,8 @@ impl RoundingStep {
     }
 }
 
-/// The number of decimal places of a type's values. For floats it is taken as 0, because their type does not limit it.
+/// The number of decimal places of a type's values. For floats it is taken as 0, because their type
+/// does not limit it.
 fn scale(ty: &DataType) -> Option<i32> {
     match ty {
         DataType::Decimal { scale, .. } => Some(i32::from(*scale)),
@@ -123,7 +125,8 @@ fn changes_nothing(to: &str, ty: &DataType) -> RoundingError {
     }
 }
 
-/// Why a step leaves a column of type `ty` unchanged, although it is valid for the wider type of the field. `None` if it does not.
+/// Why a step leaves a column of type `ty` unchanged, although it is valid for the wider type of
+/// the field. `None` if it does not.
 pub(super) fn why_unchanged(to: &str, ty: &DataType) -> Option<String> {
     match ty {
         DataType::Date => (to == "day").then(|| changes_nothing(to, ty).to_string()),

@@ -152,7 +152,8 @@ pub(super) fn mode(
     mode
 }
 
-/// Finds the columns for each item of `tolerance=`. One that names its column takes precedence over one for all floats or times.
+/// Finds the columns for each item of `tolerance=`. One that names its column takes precedence over
+/// one for all floats or times.
 fn add_tolerances(
     checker: &ScenarioChecker<'_, '_>,
     mode: &mut GoldenMode,
@@ -171,7 +172,8 @@ fn add_tolerances(
             Err(error) => {
                 return reject(
                     error.to_string(),
-                    "write a number, a share or a duration: `tolerance=\"0.001, price: 1%, seen_at: 2s\"`",
+                    "write a number, a share or a duration: \
+                     `tolerance=\"0.001, price: 1%, seen_at: 2s\"`",
                 );
             }
         };
@@ -211,8 +213,9 @@ fn add_tolerances(
         };
         let fitting: Vec<&SinkColumn> = columns.iter().filter(fits).collect();
         if fitting.is_empty() {
-            let help = "a duration is for times and timestamps, and a number is for floats, or for a decimal that it names: `price: 0.01`; \
-                        the column has to be compared, and must not be in `key=`";
+            let help = "a duration is for times and timestamps, and a number is for floats, or \
+                 for a decimal that it names: `price: 0.01`; the column has to be compared, and \
+                 must not be in `key=`";
             return reject(
                 format!(
                     "the tolerance `{}` applies to no column of `{sink}`",
@@ -249,7 +252,8 @@ pub(super) fn before(
         source.args.text("type") == Some("previous") && source.args.text("sink") == Some(sink)
     });
     if is_of_run(sinks, sink) || node.is_some_and(|node| !node.mode.keeps_rows() && !is_read) {
-        let help = "remove `before=`, or write `sink=` with a table that has `mode=append`, `replace`, `merge` or `history`";
+        let help = "remove `before=`, or write `sink=` with a table that has `mode=append`, \
+             `replace`, `merge` or `history`";
         ctx.emit(bad_argument(
             span,
             format!("`{sink}` does not depend on the rows that it had before"),

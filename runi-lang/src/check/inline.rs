@@ -76,8 +76,8 @@ impl<'w> ScenarioChecker<'w, '_> {
             .find(|def| step_entry(self.ctx.path, def).key == entry.key)
     }
 
-    /// Passes only the columns of the signature to a `select`. With more columns, `*` would return more, and a name in a sub-query could
-    /// resolve to another column than the checked one.
+    /// Passes only the columns of the signature to a `select`. With more columns, `*` would return
+    /// more, and a name in a sub-query could resolve to another column than the checked one.
     fn inline_select(
         &mut self,
         entry: &StepEntry,
@@ -151,8 +151,8 @@ impl<'w> ScenarioChecker<'w, '_> {
         }))
     }
 
-    /// Adds a node that keeps the visible columns of another node, with the types of the signature. Returns the other node if it already
-    /// has exactly these columns.
+    /// Adds a node that keeps the visible columns of another node, with the types of the signature.
+    /// Returns the other node if it already has exactly these columns.
     fn project(
         &mut self,
         input: NodeId,

@@ -1,4 +1,5 @@
-//! Scenarios that work by hour, day or month. Their paths and values are complete only when they run.
+//! Scenarios that work by hour, day or month. Their paths and values are complete only when they
+//! run.
 
 use super::column::{TracedColumn, find};
 use super::ctx::CheckContext;
@@ -35,7 +36,8 @@ pub(crate) fn of_any_interval(path: &str) -> String {
     })
 }
 
-/// Reports a sink that would replace the rows of the interval before, or those that were read before.
+/// Reports a sink that would replace the rows of the interval before, or those that were read
+/// before.
 pub(crate) fn check_kept_rows(
     checker: &ScenarioChecker<'_, '_>,
     endpoint: &ResolvedEndpoint,
@@ -81,7 +83,8 @@ pub(crate) fn check_kept_rows(
         None if has_since && replaces && !is_complete => checker.ctx.emit(overwritten_rows(span.clone(), &location.path)),
         None if has_since && keeps_rows && !location.format.is_table() => checker.ctx.emit(connector_argument(
             span.clone(),
-            "a source has `since=`, and only a table can store what has been read together with its rows",
+            "a source has `since=`, and only a table can store what has been read together with \
+             its rows",
             "write the rows to a table, such as `type=delta`",
         )),
         _ => {}
@@ -131,19 +134,23 @@ pub(crate) fn check_replaced(
     }
 }
 
-/// Reports a source that reads only what is new, although the interval says which rows it has to read.
+/// Reports a source that reads only what is new, although the interval says which rows it has to
+/// read.
 pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &ResolvedEndpoint) {
     if endpoint.since.is_some() && !endpoint.is_stream && checker.scenario.interval.is_some() {
-        let message = "`since=` cannot be combined with `@interval`: a day that runs again has to read its rows again";
+        let message = "`since=` cannot be combined with `@interval`: a day that runs again has \
+             to read its rows again";
         checker.ctx.emit(connector_argument(
             endpoint.span.clone(),
             message,
-            "choose the rows with `$start` and `$end`, or the files with `${start}` in the path; or remove `@interval`",
+            "choose the rows with `$start` and `$end`, or the files with `${start}` in the path; \
+             or remove `@interval`",
         ));
     }
 }
 
-/// Reports a comparison of `$start` or `$end`, if they are dates, with one of these columns that has another zone than UTC.
+/// Reports a comparison of `$start` or `$end`, if they are dates, with one of these columns that
+/// has another zone than UTC.
 pub(crate) fn check_zones<'c>(
     ctx: &CheckContext<'_>,
     sql: &SpannedSql,

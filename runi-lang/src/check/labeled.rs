@@ -1,7 +1,8 @@
 //! Finds the sinks and sources whose labeled data a source may read.
 //!
-//! The same rows can be reached through several paths: a glob, a directory, a file of a Delta table, a link, or other upper and
-//! lower case on a file system that ignores case. The labels have to be found through all of them.
+//! The same rows can be reached through several paths: a glob, a directory, a file of a Delta
+//! table, a link, or other upper and lower case on a file system that ignores case. The labels have
+//! to be found through all of them.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
 use super::column_match::SourceColumnMatch;
@@ -22,10 +23,11 @@ pub(crate) const RAW_RECORD: &str = "record";
 
 /// Resolves symbolic links.
 pub trait LinkResolver {
-    /// The path without links, relative to the workspace if it is inside. A path that does not exist is returned unchanged.
+    /// The path without links, relative to the workspace if it is inside. A path that does not
+    /// exist is returned unchanged.
     fn resolve(&self, path: &str) -> String;
-    /// The linked files below a directory, each with its path there and its target. Linked directories are not entered, because
-    /// sources do not enter them either.
+    /// The linked files below a directory, each with its path there and its target. Linked
+    /// directories are not entered, because sources do not enter them either.
     fn links_below(&self, dir: &str) -> Vec<(String, String)>;
     /// The locations where environments have outputs beside those of others.
     fn locations(&self) -> &[String] {
@@ -219,7 +221,8 @@ impl<'f> LabeledSinks<'f> {
         }
     }
 
-    /// Adds the sinks that write to exactly this path, and the Delta tables and partitioned directories that contain it.
+    /// Adds the sinks that write to exactly this path, and the Delta tables and partitioned
+    /// directories that contain it.
     fn add_at<'s>(&'s self, path: &str, found: &mut Vec<&'s LabeledEndpoint<'f>>) {
         found.extend(self.by_path.get(path).into_iter().flatten());
         for sinks in parents(path).filter_map(|parent| self.by_path.get(parent)) {
@@ -273,7 +276,8 @@ impl<'f> LabeledSinks<'f> {
     }
 }
 
-/// The sources with labeled columns. If two sources read the same rows, the labels of one apply to the other.
+/// The sources with labeled columns. If two sources read the same rows, the labels of one apply to
+/// the other.
 pub(super) struct LabeledSources<'f> {
     links: &'f dyn LinkResolver,
     sources: Vec<LabeledEndpoint<'f>>,
@@ -365,7 +369,8 @@ impl<'f> LabeledSources<'f> {
     }
 }
 
-/// The sensitive columns that a file has according to the contracts of everything that reads or writes it.
+/// The sensitive columns that a file has according to the contracts of everything that reads or
+/// writes it.
 pub struct SensitiveColumns<'f> {
     sources: LabeledSources<'f>,
     sinks: LabeledSinks<'f>,
@@ -380,7 +385,8 @@ impl<'f> SensitiveColumns<'f> {
         }
     }
 
-    /// The names of the sensitive columns in the files of a source, also of those that its own contract does not declare.
+    /// The names of the sensitive columns in the files of a source, also of those that its own
+    /// contract does not declare.
     #[must_use]
     pub fn of(&self, source: &EndpointFacts) -> BTreeSet<String> {
         let others = self
@@ -396,7 +402,8 @@ impl<'f> SensitiveColumns<'f> {
             .collect()
     }
 
-    /// The fields of `contract` that may get sensitive values if it reads the files of a sink. Until the sink has run, they have other data.
+    /// The fields of `contract` that may get sensitive values if it reads the files of a sink.
+    /// Until the sink has run, they have other data.
     #[must_use]
     pub fn of_output(&self, sink: &EndpointFacts, contract: &Contract) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
@@ -424,7 +431,8 @@ impl<'f> SensitiveColumns<'f> {
     }
 }
 
-/// The files that a source may read. Each set comes with its path, or with the directory in which its files are searched.
+/// The files that a source may read. Each set comes with its path, or with the directory in which
+/// its files are searched.
 fn file_sets(source: &EndpointFacts, links: &dyn LinkResolver) -> Vec<(String, FileSet)> {
     let path = links.resolve(source.files());
     let of_path = |path: &str| (fold_case(path), FileSet::path(path));
@@ -465,8 +473,8 @@ fn resolve_base(pattern: &str, links: &dyn LinkResolver) -> (String, String) {
     (base, pattern)
 }
 
-/// The globs of the directories in which a pattern may match files of a Delta table. Hidden names, such as the table's log, match only
-/// literally.
+/// The globs of the directories in which a pattern may match files of a Delta table. Hidden names,
+/// such as the table's log, match only literally.
 fn table_globs(pattern: &str) -> Vec<GlobSet> {
     let mut globs = Vec::new();
     for pattern in alternatives(pattern) {
@@ -523,7 +531,8 @@ pub(super) fn columns_of_sink(entry: &ContractEntry, sink: &CheckedSink) -> Vec<
         .collect()
 }
 
-/// The column of a quarantine with raw records of this contract, once for each labeled field. Masks do not apply to raw records.
+/// The column of a quarantine with raw records of this contract, once for each labeled field. Masks
+/// do not apply to raw records.
 pub(super) fn columns_of_raw_records(entry: &ContractEntry) -> Vec<LabeledColumn> {
     labeled_fields(entry)
         .map(|(_, field, labels)| column(entry, field, RAW_RECORD, None, labels))

@@ -1,4 +1,5 @@
-//! Labels: which sensitive fields decide a column, why they are sensitive, and how their values got there.
+//! Labels: which sensitive fields decide a column, why they are sensitive, and how their values got
+//! there.
 
 use super::ContractEntry;
 use runi_model::contract::{Classification, Contract, Field};
@@ -85,14 +86,16 @@ impl SensitiveField {
         self.name.rsplit('.').next().unwrap_or_default()
     }
 
-    /// Whether the field has `@pii` or `@access`. A join shows the values of such a field, but not those of one that is only classified.
+    /// Whether the field has `@pii` or `@access`. A join shows the values of such a field, but not
+    /// those of one that is only classified.
     fn is_personal(&self) -> bool {
         self.labels
             .iter()
             .any(|label| matches!(label, PrivacyLabel::Pii(_) | PrivacyLabel::Access(_)))
     }
 
-    /// Whether everybody who may see this field may also see `other`: it has the same category, or if there is none, no other roles.
+    /// Whether everybody who may see this field may also see `other`: it has the same category, or
+    /// if there is none, no other roles.
     fn covers(&self, other: &Self) -> bool {
         let category = |field: &Self| {
             field
@@ -126,14 +129,16 @@ pub(crate) struct TrailStage {
     pub(crate) name: String,
 }
 
-/// The stages that a value passed, as a linked list from the last to the first. Columns share the beginnings of their trails.
+/// The stages that a value passed, as a linked list from the last to the first. Columns share the
+/// beginnings of their trails.
 #[derive(Debug, PartialEq, Eq)]
 struct LineageTrail {
     previous: Option<Arc<LineageTrail>>,
     stage: TrailStage,
 }
 
-/// A sensitive field that decides a column or the rows of a relation, with the first way on which it got there.
+/// A sensitive field that decides a column or the rows of a relation, with the first way on which
+/// it got there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SensitiveInfluence {
     pub(crate) field: Arc<SensitiveField>,
@@ -141,7 +146,8 @@ pub(crate) struct SensitiveInfluence {
 }
 
 impl SensitiveInfluence {
-    /// The way of the value, from the contract's field. `label` is the one that a diagnostic is about.
+    /// The way of the value, from the contract's field. `label` is the one that a diagnostic is
+    /// about.
     pub(crate) fn stages(&self, label: &PrivacyLabel) -> Vec<TrailStage> {
         let trail = std::iter::successors(self.trail.as_deref(), |trail| trail.previous.as_deref());
         let mut stages: Vec<TrailStage> = trail.map(|trail| trail.stage.clone()).collect();
@@ -156,7 +162,8 @@ impl SensitiveInfluence {
     }
 }
 
-/// The sensitive fields that decide something: the value of a column, its presence, or the rows of a relation.
+/// The sensitive fields that decide something: the value of a column, its presence, or the rows of
+/// a relation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct PrivacyLabels {
     /// By `Contract.field@view`.
@@ -329,8 +336,9 @@ impl PrivacyLabels {
             .for_each(|(key, presence)| self.add_presence(key, presence));
     }
 
-    /// Adds the labels of a column that a condition compares with this one for equality. Classified data does not count, because its keys are
-    /// compared with those of other datasets. Neither does a value of a category that this column has anyway.
+    /// Adds the labels of a column that a condition compares with this one for equality. Classified
+    /// data does not count, because its keys are compared with those of other datasets. Neither
+    /// does a value of a category that this column has anyway.
     pub(crate) fn merge_equal(&mut self, other: &Self) {
         let is_new = |other: &SensitiveInfluence| {
             other.field.is_personal() && !self.iter().any(|own| own.field.covers(&other.field))
@@ -342,7 +350,8 @@ impl PrivacyLabels {
         self.fields.extend(new);
     }
 
-    /// Removes a field, given as `field` or `Contract.field`. Whether its source has a value stays known.
+    /// Removes a field, given as `field` or `Contract.field`. Whether its source has a value stays
+    /// known.
     pub(crate) fn release(&mut self, field: &str) {
         self.fields
             .retain(|_, influencer| !influencer.field.is_called(field));
@@ -364,7 +373,8 @@ impl PrivacyLabels {
     }
 }
 
-/// Whether a field with these labels is sensitive only because of its dataset, and may be in other datasets with this classification.
+/// Whether a field with these labels is sensitive only because of its dataset, and may be in other
+/// datasets with this classification.
 pub(crate) fn is_of_dataset(
     labels: &[PrivacyLabel],
     classification: Option<Classification>,

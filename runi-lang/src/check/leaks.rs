@@ -56,7 +56,8 @@ pub(crate) struct ShownPresence {
     pub(crate) is_labeled: bool,
 }
 
-/// Reports sensitive values that would leave unmasked. A column that may be null also shows its presence, which only `@mask(null)` hides.
+/// Reports sensitive values that would leave unmasked. A column that may be null also shows its
+/// presence, which only `@mask(null)` hides.
 ///
 /// `span` is the sink, and `target` names its data in messages.
 pub(crate) fn check_leaks(
@@ -182,7 +183,8 @@ fn mask_problem<'c>(
         Some((shown, shown.field.labels.first()?))
     });
 
-    // A mask hides a value only if nobody can put guesses beside it. Encrypted values cannot be compared.
+    // A mask hides a value only if nobody can put guesses beside it. Encrypted values cannot be
+    // compared.
     let open = mask
         .filter(|mask| !matches!(mask, Mask::Redact | Mask::Encrypt))
         .and_then(|mask| col.open_origin(mask));

@@ -177,7 +177,8 @@ fn timestamp(text: &str) -> Result<String, LiteralError> {
     Ok(text.to_owned())
 }
 
-/// Checks the default of a field: a literal, hexadecimal digits for `binary`, or JSON for lists, structs and maps.
+/// Checks the default of a field: a literal, hexadecimal digits for `binary`, or JSON for lists,
+/// structs and maps.
 ///
 /// # Errors
 /// A phrase that says which texts are valid.

@@ -1,4 +1,5 @@
-//! Where sources read and sinks write: from the arguments of a tag and the rebindings of the environment.
+//! Where sources read and sinks write: from the arguments of a tag and the rebindings of the
+//! environment.
 
 mod arguments;
 mod databases;
@@ -48,7 +49,8 @@ impl EndpointKind {
         }
     }
 
-    /// Whether an argument still applies when the environment chooses another type: it says which rows are meant, and not how they are stored.
+    /// Whether an argument still applies when the environment chooses another type: it says which
+    /// rows are meant, and not how they are stored.
     fn is_kept(self, name: &str, new_type: &str) -> bool {
         let is_file = matches!(new_type, "csv" | "json" | "parquet" | "arrow");
         match self {
@@ -76,7 +78,8 @@ pub(crate) fn is_misspelled(arg: &TagArg, expected: &str) -> bool {
     })
 }
 
-/// The arguments of a source or sink as they are written. Those of the environment replace those of the tag, and have no range.
+/// The arguments of a source or sink as they are written. Those of the environment replace those of
+/// the tag, and have no range.
 pub(super) fn written_arguments<'a>(
     environment: &'a Environment,
     kind: EndpointKind,
@@ -111,7 +114,8 @@ pub(super) fn written_arguments<'a>(
     values
 }
 
-/// The path or address that these arguments mean. `None` if they have errors. `vars` replaces the variables of the environment.
+/// The path or address that these arguments mean. `None` if they have errors. `vars` replaces the
+/// variables of the environment.
 pub(super) fn written_path(
     arguments: &BTreeMap<&str, (&str, Option<TextRange>)>,
     environment: &Environment,
@@ -157,7 +161,8 @@ pub(super) fn written_path(
     }
 }
 
-/// The glob for the files of all days, if a variable with a date is in the path: the file of today is that of yesterday tomorrow.
+/// The glob for the files of all days, if a variable with a date is in the path: the file of today
+/// is that of yesterday tomorrow.
 fn path_of_all_days(
     arguments: &BTreeMap<&str, (&str, Option<TextRange>)>,
     environment: &Environment,
@@ -271,7 +276,8 @@ impl ResolvedEndpoint {
     }
 }
 
-/// Reads the arguments of a source or sink under the chosen environment. `slug` is that of its scenario, and `tag` is the whole tag.
+/// Reads the arguments of a source or sink under the chosen environment. `slug` is that of its
+/// scenario, and `tag` is the whole tag.
 pub(crate) fn resolve_endpoint(
     ctx: &CheckContext<'_>,
     kind: EndpointKind,
@@ -402,7 +408,8 @@ fn table_path(vars: &BTreeMap<String, WorkspaceVariable>, table: &str) -> String
     normalize_path(&format!("{root}/{}", table.replace('.', "/")))
 }
 
-/// Replaces `${name}` with these variables, except those of an interval. The error is the first unknown name.
+/// Replaces `${name}` with these variables, except those of an interval. The error is the first
+/// unknown name.
 pub(crate) fn interpolate(
     text: &str,
     vars: &BTreeMap<String, WorkspaceVariable>,
@@ -450,8 +457,8 @@ pub fn normalize_path(path: &str) -> String {
     }
 }
 
-/// Reports a path that must not be written: one outside the workspace, unless the environment sets it, and the workspace's own files and
-/// hidden files. Returns whether it may be written.
+/// Reports a path that must not be written: one outside the workspace, unless the environment sets
+/// it, and the workspace's own files and hidden files. Returns whether it may be written.
 pub(crate) fn check_writable(
     ctx: &CheckContext<'_>,
     span: &DiagnosticSpan,

@@ -1,4 +1,5 @@
-//! Values that a mask has changed before. The hash of a hash is another value, so it equals neither the first one nor that of the original.
+//! Values that a mask has changed before. The hash of a hash is another value, so it equals neither
+//! the first one nor that of the original.
 
 use super::api::EndpointFacts;
 use super::labeled::{LabeledSinks, LinkResolver, WorkspaceScenarios};
@@ -14,7 +15,8 @@ fn changes_again(mask: &Mask) -> bool {
     matches!(mask, Mask::Hash | Mask::Tokenise | Mask::Encrypt)
 }
 
-/// Reports masked fields of earlier outputs of the same scenario that each run would mask again, or that are compared with other values.
+/// Reports masked fields of earlier outputs of the same scenario that each run would mask again, or
+/// that are compared with other values.
 pub(super) fn check_previous(checker: &ScenarioChecker<'_, '_>, sinks: &[CheckedSink]) {
     let ctx = checker.ctx;
     for (source, endpoint) in checker

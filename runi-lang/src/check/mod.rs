@@ -1,8 +1,9 @@
 //! Checks contracts and scenarios, and builds pipelines from the scenarios that pass.
 //!
-//! `scenario` turns a scenario into typed nodes. Each node has a schema, the labels of every column, and the source columns that each
-//! column is derived from. [`check_feature`] keeps the diagnostics, [`build_pipelines`] the nodes. The first uses only the *signatures* of
-//! steps in other files, the second inlines their bodies.
+//! `scenario` turns a scenario into typed nodes. Each node has a schema, the labels of every
+//! column, and the source columns that each column is derived from. [`check_feature`] keeps the
+//! diagnostics, [`build_pipelines`] the nodes. The first uses only the *signatures* of steps in
+//! other files, the second inlines their bodies.
 //!
 //! ```text
 //! feature           a feature file: its scenarios and reusable steps

@@ -13,7 +13,8 @@ pub struct ScenarioPaths {
     pub written: Vec<String>,
 }
 
-/// Computes the paths of a scenario. Paths that cannot be resolved, such as those with an unknown variable, are left out.
+/// Computes the paths of a scenario. Paths that cannot be resolved, such as those with an unknown
+/// variable, are left out.
 #[must_use]
 pub fn paths(scenario: &ScenarioDef, environment: &Environment) -> ScenarioPaths {
     let slug = slug(&scenario.name.value);

@@ -9,11 +9,11 @@ use runi_model::diagnostic::DiagnosticSpan;
 use runi_model::diagnostics::nearest;
 use runi_model::diagnostics::privacy::{unmatched_category, weaker_than_policy};
 
-/// Checks every masked field of a sink against the policy of the scenario's herd, and warns about a category that the policy does not
-/// contain, if it contains a similar one.
+/// Checks every masked field of a sink against the policy of the scenario's herd, and warns about a
+/// category that the policy does not contain, if it contains a similar one.
 ///
-/// A mask that removes the whole value is always enough. Fields without a mask are covered by the check of labels, which requires
-/// `@access` for them.
+/// A mask that removes the whole value is always enough. Fields without a mask are covered by the
+/// check of labels, which requires `@access` for them.
 pub(crate) fn check_policy(
     checker: &ScenarioChecker<'_, '_>,
     cols: &[TracedColumn],

@@ -25,7 +25,8 @@ pub(crate) struct TypedSelect {
     pub(crate) is_broken: bool,
     /// The `select` or the first condition that reads the clock.
     pub(crate) clock: Option<TextRange>,
-    /// For each output column, the columns that it derives from, as the message about a leak lists them.
+    /// For each output column, the columns that it derives from, as the message about a leak lists
+    /// them.
     pub(crate) derived_from: BTreeMap<String, String>,
     /// What chooses rows by sensitive data, without the choices in the views that it reads.
     pub(crate) choices: RowChoices,

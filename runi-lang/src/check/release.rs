@@ -20,7 +20,8 @@ use std::collections::BTreeSet;
 /// The start of the views in the origins that [`mark`] adds. No view has such a name.
 const MARK: &str = "\0";
 
-/// Marks the columns with released fields that a step can read. After the step was typed, the marks tell what it has computed from them.
+/// Marks the columns with released fields that a step can read. After the step was typed, the marks
+/// tell what it has computed from them.
 pub(super) fn mark(step: &StepUse, views: &mut [ScenarioView]) {
     for (at, col) in views.iter_mut().flat_map(|view| &mut view.cols).enumerate() {
         for PrivacyRelease { field, .. } in step.releases.iter().map(|release| &release.value) {
@@ -49,7 +50,8 @@ pub(super) fn unmark<'c>(cols: impl Iterator<Item = &'c mut TracedColumn>) {
     });
 }
 
-/// Takes the labels of the released fields off what a step computes, and off its own choice of rows. `inherited` are the choices of its inputs.
+/// Takes the labels of the released fields off what a step computes, and off its own choice of
+/// rows. `inherited` are the choices of its inputs.
 pub(super) fn apply(
     ctx: &CheckContext<'_>,
     step: &StepUse,
@@ -100,7 +102,8 @@ pub(super) fn apply(
     }
 }
 
-/// Takes the labels of the released fields off the choice of a source's rows by the rules of its contract.
+/// Takes the labels of the released fields off the choice of a source's rows by the rules of its
+/// contract.
 pub(super) fn apply_to_source(
     ctx: &CheckContext<'_>,
     source: &SourceTag,
@@ -162,7 +165,8 @@ fn fields(cols: &[TracedColumn], rows: &RowChoices) -> Vec<String> {
 }
 
 impl TracedColumn {
-    /// Returns whether the step computed the column from the field. A column from which the values can be read is not released: a release is about a result, not about the data itself.
+    /// Returns whether the step computed the column from the field. A column from which the values
+    /// can be read is not released: a release is about a result, not about the data itself.
     fn release(&mut self, field: &str) -> bool {
         let read = self
             .origins

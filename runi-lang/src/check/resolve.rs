@@ -20,7 +20,8 @@ use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Finds the definition: in the domain of `domain=`, or else in this file, or else in the scenario's domain.
+/// Finds the definition: in the domain of `domain=`, or else in this file, or else in the
+/// scenario's domain.
 pub(crate) fn find_definition(
     ctx: &CheckContext<'_>,
     file: &FeatureFile,
@@ -136,7 +137,8 @@ pub(crate) struct AppliedSignature {
     pub(crate) written: Vec<String>,
 }
 
-/// `flow` is the flow of the body. Without it, each written column and the rows may depend on everything that the step reads.
+/// `flow` is the flow of the body. Without it, each written column and the rows may depend on
+/// everything that the step reads.
 pub(crate) fn apply_signature(
     ctx: &CheckContext<'_>,
     (entry, flow): (&StepEntry, Option<&StepFlow>),
@@ -174,7 +176,8 @@ pub(crate) fn apply_signature(
         .for_each(|read| all.derive_from(read, Influence::Conditional));
     all.certainty = less_certain(&all.certainty, &LineageCertainty::Approximate);
 
-    // `body_name` is the name of the column in the body. `None` if the body does not write the column.
+    // `body_name` is the name of the column in the body. `None` if the body does not write the
+    // column.
     let written_column = |body_name: &str, column: Column| match flow {
         Some(flow) => Some(
             flow.columns
@@ -439,7 +442,8 @@ pub(crate) fn unquote(text: &str) -> String {
     inner.unwrap_or(text).to_owned()
 }
 
-/// Checks a view that is passed as `table<Contract>`. Returns the contract's columns, because the body may read only those.
+/// Checks a view that is passed as `table<Contract>`. Returns the contract's columns, because the
+/// body may read only those.
 fn table_columns<'c>(
     ctx: &CheckContext<'_>,
     span: DiagnosticSpan,

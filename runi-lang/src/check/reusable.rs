@@ -28,7 +28,8 @@ pub(crate) fn check_steps(ctx: &CheckContext<'_>, file: &FeatureFile) {
     }
 }
 
-/// Checks the arguments of an example against the parameters, and its output columns against those of the step.
+/// Checks the arguments of an example against the parameters, and its output columns against those
+/// of the step.
 fn check_example(ctx: &CheckContext<'_>, entry: &StepEntry, example: &ExamplesBlock) {
     let header = |tables: &[ExampleTable]| -> Vec<Spanned<String>> {
         tables
@@ -94,9 +95,11 @@ pub(crate) struct StepPlaceholders {
     pub(crate) bindings: SqlBindings,
 }
 
-/// Creates placeholders for the parameters and `needs`. `nullable` is the nullability of the column parameters.
+/// Creates placeholders for the parameters and `needs`. `nullable` is the nullability of the column
+/// parameters.
 ///
-/// The placeholder of a column parameter is called `$name`, so that `name` in the body does not resolve to it.
+/// The placeholder of a column parameter is called `$name`, so that `name` in the body does not
+/// resolve to it.
 pub(crate) fn placeholders(
     ctx: &CheckContext<'_>,
     def: &StepDef,
@@ -307,7 +310,8 @@ fn check_rows(
         {
             ctx.emit(contracts::step_writes(ctx.span(*range), name));
         } else if !has_errors {
-            // With an error, the expression probably lacks the `$` too, and the unknown column was reported.
+            // With an error, the expression probably lacks the `$` too, and the unknown column was
+            // reported.
             ctx.emit(contracts::step_writes_bare(ctx.span(*range), name));
         }
     }
@@ -342,7 +346,8 @@ fn check_rows(
     check_nulls(ctx, def, entry.on_fail);
 }
 
-/// Checks that the body returns the declared columns with their types. In `rows`, assignments are converted to the declared type.
+/// Checks that the body returns the declared columns with their types. In `rows`, assignments are
+/// converted to the declared type.
 fn check_gives(ctx: &CheckContext<'_>, def: &StepDef, cols: &[TracedColumn], in_rows: bool) {
     for (name, ty) in &def.gives {
         let Some(col) = find(cols, &name.value) else {
@@ -377,7 +382,8 @@ fn check_gives(ctx: &CheckContext<'_>, def: &StepDef, cols: &[TracedColumn], in_
     }
 }
 
-/// Reports column parameters that the body may turn null: scenarios that use the step rely on their values.
+/// Reports column parameters that the body may turn null: scenarios that use the step rely on their
+/// values.
 fn check_nulls(ctx: &CheckContext<'_>, def: &StepDef, on_fail: OnFail) {
     let muted = ctx.muted(ctx.path);
     let Some(placeholders) = placeholders(&muted, def, false) else {

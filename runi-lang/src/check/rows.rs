@@ -1,7 +1,8 @@
 //! Row-level steps: `@when`, actions and `@then`, typed in order.
 //!
-//! Each column has two nullabilities: one for the rows that `@when` selects, one for the others. A guard, a `keep where` or a
-//! `@then` can prove a column not null only for the selected rows. In the output, a column is nullable if either one is.
+//! Each column has two nullabilities: one for the rows that `@when` selects, one for the others. A
+//! guard, a `keep where` or a `@then` can prove a column not null only for the selected rows. In
+//! the output, a column is nullable if either one is.
 
 use super::choices::RowChoices;
 use super::column::{
@@ -119,8 +120,9 @@ pub(crate) fn condition(clause: &TitledSql) -> RowCondition {
     }
 }
 
-/// Types the `@then` conditions of a step, and marks the columns not null that they prove to have a value. Returns those that choose rows by
-/// sensitive data. `guard` has the labels of the step's `@when`.
+/// Types the `@then` conditions of a step, and marks the columns not null that they prove to have a
+/// value. Returns those that choose rows by sensitive data. `guard` has the labels of the step's
+/// `@when`.
 pub(crate) fn apply_then(
     ctx: &CheckContext<'_>,
     then: &[TitledSql],
@@ -176,7 +178,8 @@ impl RowsChecker<'_, '_> {
         }
     }
 
-    /// If the expression can fail, its value and the guard choose the rows: a row for which it fails is quarantined.
+    /// If the expression can fail, its value and the guard choose the rows: a row for which it
+    /// fails is quarantined.
     fn note_failure(&mut self, typed: &TypedExpr, mut labels: PrivacyLabels, range: TextRange) {
         let Some(part) = typed
             .fallible
@@ -356,7 +359,8 @@ impl RowsChecker<'_, '_> {
                 negated
                     .iter()
                     .for_each(|negated| equate(negated, &mut self.cols));
-                // A row is kept when the condition is false or null, so the negation holds only if the condition is never null.
+                // A row is kept when the condition is false or null, so the negation holds only if
+                // the condition is never null.
                 negated
                     .ok()
                     .filter(|_| !typed.nullable)
@@ -432,7 +436,8 @@ impl RowsChecker<'_, '_> {
 
             self.out.assigned.insert(name.clone(), target.range);
             let Some(typed) = self.ctx.expr(sql, &input, self.bindings) else {
-                // Later steps can still be checked: an existing column keeps its type, a new one gets an unknown type.
+                // Later steps can still be checked: an existing column keeps its type, a new one
+                // gets an unknown type.
                 self.out.is_broken |= find(&before, &name).is_none();
                 self.add_unknown(&name);
                 continue;
@@ -448,7 +453,8 @@ impl RowsChecker<'_, '_> {
         self.out.actions.push(RowAction::Assign(written));
     }
 
-    /// Adds or replaces an assigned column. Returns the SQL that computes it, with a cast to the column's type if it needs one.
+    /// Adds or replaces an assigned column. Returns the SQL that computes it, with a cast to the
+    /// column's type if it needs one.
     fn write(
         &mut self,
         before: &[TracedColumn],
@@ -505,7 +511,8 @@ impl RowsChecker<'_, '_> {
             } else {
                 Influence::Conditional
             });
-            // If the cell has the column's value anyway, a condition on the column says nothing more about it.
+            // If the cell has the column's value anyway, a condition on the column says nothing
+            // more about it.
             for (read, how) in self
                 .guard_reads
                 .iter()
@@ -543,7 +550,8 @@ impl RowsChecker<'_, '_> {
         })
     }
 
-    /// The type of an existing column after an assignment, and whether the new value must be cast to it.
+    /// The type of an existing column after an assignment, and whether the new value must be cast
+    /// to it.
     fn type_after_assignment(
         &self,
         old: &DataType,
@@ -562,7 +570,8 @@ impl RowsChecker<'_, '_> {
         } else if self.ctx.engine.widens(new, old)
             || (new.is_numeric() && old.is_numeric() && literal::parse(sql.trim(), old).is_ok())
         {
-            // SQL types `0` as int64, but it is a valid value of every number type whose range includes it.
+            // SQL types `0` as int64, but it is a valid value of every number type whose range
+            // includes it.
             (old.clone(), true)
         } else {
             (new.clone(), false)

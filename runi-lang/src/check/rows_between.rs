@@ -1,4 +1,5 @@
-//! Rows that another scenario selected by sensitive data: a reader that does not show these fields still shows which rows there are.
+//! Rows that another scenario selected by sensitive data: a reader that does not show these fields
+//! still shows which rows there are.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
 use super::choices::RowChoices;
@@ -22,7 +23,8 @@ pub(crate) struct SinkRows {
     pub(crate) presences: BTreeSet<SourcePresence>,
     /// Whether it has the rows that were set aside.
     pub(crate) is_quarantine: bool,
-    /// The sensitive fields by which this scenario selected the rows, such as `Order.email`, with their labels.
+    /// The sensitive fields by which this scenario selected the rows, such as `Order.email`, with
+    /// their labels.
     pub(crate) chosen_by: BTreeMap<String, Vec<PrivacyLabel>>,
     /// The sensitive fields that the sink contains unmasked, each with the columns that have it.
     pub(crate) held: BTreeMap<String, BTreeSet<String>>,
@@ -65,8 +67,8 @@ struct RowSelectingField<'f> {
 /// The fields and outputs of a diagnostic.
 type ExposedFields<'f> = (BTreeSet<String>, BTreeSet<&'f str>);
 
-/// Follows the rows from the sinks of the scenarios that selected them to all outputs that depend on them, over any number of scenarios.
-/// `denies_inference` is the setting of the workspace.
+/// Follows the rows from the sinks of the scenarios that selected them to all outputs that depend
+/// on them, over any number of scenarios. `denies_inference` is the setting of the workspace.
 pub(super) fn chosen_rows(
     scenarios: &WorkspaceScenarios<'_>,
     links: &dyn LinkResolver,

@@ -1,4 +1,5 @@
-//! Checks the data flow of a scenario: types its sources, and then lets `steps` type each step, in order.
+//! Checks the data flow of a scenario: types its sources, and then lets `steps` type each step, in
+//! order.
 
 use super::api::{ContractEntry, ReleaseFacts, RequirementKind, RunRequirement, ScenarioFacts};
 use super::choices::RowChoices;
@@ -58,7 +59,8 @@ pub(crate) struct ScenarioChecker<'w, 'a> {
     pub(crate) scenario: &'w ScenarioDef,
     /// The variables of the environment that its SQL reads.
     pub(crate) variables: SqlBindings,
-    /// Whether the nodes become a pipeline. A check needs only their kinds, and no bodies of reusable steps.
+    /// Whether the nodes become a pipeline. A check needs only their kinds, and no bodies of
+    /// reusable steps.
     pub(crate) builds_pipeline: bool,
     /// The sources, then the steps.
     pub(crate) views: Vec<ScenarioView>,
@@ -175,7 +177,8 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         });
     }
 
-    /// Requires the secret that encrypts the files of a source or a sink, and those that the connector of a plugin gets.
+    /// Requires the secret that encrypts the files of a source or a sink, and those that the
+    /// connector of a plugin gets.
     pub(crate) fn require_key(&mut self, endpoint: &ResolvedEndpoint) {
         let of_plugin = endpoint
             .location
@@ -261,7 +264,8 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         }
     }
 
-    /// Adds a view for the next node. A duplicate name is reported, but both views are kept, so that both can be checked.
+    /// Adds a view for the next node. A duplicate name is reported, but both views are kept, so
+    /// that both can be checked.
     pub(super) fn add_view(
         &mut self,
         name: &str,
@@ -325,7 +329,8 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     fn source(&mut self, source: &SourceTag) {
         let name = source.view();
         let span = self.ctx.span(source.range);
-        // Parts of a damaged source could not be parsed: missing arguments would be follow-up errors.
+        // Parts of a damaged source could not be parsed: missing arguments would be follow-up
+        // errors.
         let muted = self.ctx.muted(self.ctx.path);
         let ctx = if source.damaged { &muted } else { self.ctx };
 
@@ -400,7 +405,8 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         } else {
             None
         };
-        // Without a location, the scenario has an error. It still needs the node, because ids are positions.
+        // Without a location, the scenario has an error. It still needs the node, because ids are
+        // positions.
         let location = endpoint
             .location
             .clone()
@@ -430,7 +436,8 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             .as_ref()
             .filter(|location| !source.damaged && !endpoint.previous && location.scheme().is_none())
         {
-            // The files of an interval are known when it runs. Until then, those of any interval are enough.
+            // The files of an interval are known when it runs. Until then, those of any interval
+            // are enough.
             let location = DataLocation {
                 path: of_any_interval(location.database_file().unwrap_or(&location.path)),
                 ..location.clone()

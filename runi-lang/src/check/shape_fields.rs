@@ -68,7 +68,9 @@ pub(super) fn check(
             .iter()
             .is_sorted_by_key(|field| is_of_file(&field.name))
         {
-            let message = "the columns have no names, so the fields of `filename=` and `file_modified=` must come last".to_owned();
+            let message = "the columns have no names, so the fields of `filename=` and \
+                 `file_modified=` must come last"
+                .to_owned();
             report(
                 message,
                 format!("move them to the end of `{}`", contract.name),

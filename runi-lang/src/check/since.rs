@@ -1,5 +1,6 @@
-//! `since=` of a source: it reads only what no successful run has read. `since=last` means new files or new versions of a table, and
-//! `since=COLUMN` rows with a greater value than all earlier ones.
+//! `since=` of a source: it reads only what no successful run has read. `since=last` means new
+//! files or new versions of a table, and `since=COLUMN` rows with a greater value than all earlier
+//! ones.
 
 use super::column::{TracedColumn, find, names};
 use super::location::{ResolvedEndpoint, SinkMode};
@@ -24,7 +25,8 @@ pub(crate) enum SinceArgument {
 #[derive(Debug, Clone)]
 pub(crate) struct SinceColumn {
     pub(crate) name: String,
-    /// Rows that are older than the newest one by at most this time are read again, because rows can be late.
+    /// Rows that are older than the newest one by at most this time are read again, because rows
+    /// can be late.
     pub(crate) lookback: Option<Duration>,
     pub(crate) span: DiagnosticSpan,
 }
@@ -59,7 +61,8 @@ impl ScenarioChecker<'_, '_> {
             );
             Some((
                 message,
-                "name a date, a timestamp in UTC or without a time zone, or a whole number other than `uint64`",
+                "name a date, a timestamp in UTC or without a time zone, or a whole number other \
+                 than `uint64`",
             ))
         } else if since.lookback.is_some() && !is_time {
             Some((
@@ -114,7 +117,8 @@ pub(crate) fn check_sink(
 ) {
     let reads_again = |source: &ResolvedEndpoint| matches!(&source.since, Some(SinceArgument::Column(column)) if column.lookback.is_some());
     if endpoint.mode == SinkMode::Append && checker.endpoints.iter().any(reads_again) {
-        let message = "a source has `lookback=`, so it reads some rows again, and this sink would add them twice";
+        let message = "a source has `lookback=`, so it reads some rows again, and this sink \
+             would add them twice";
         checker.ctx.emit(connector_argument(
             span.clone(),
             message,
@@ -122,7 +126,8 @@ pub(crate) fn check_sink(
         ));
     }
 
-    // A stream has its own rules, and with `type=previous` a scenario can add the earlier rows itself.
+    // A stream has its own rules, and with `type=previous` a scenario can add the earlier rows
+    // itself.
     if checker.streaming.is_some() || checker.endpoints.iter().any(|source| source.previous) {
         return;
     }

@@ -30,7 +30,8 @@ pub(super) fn has_floats(ty: &DataType) -> bool {
     }
 }
 
-/// The columns with masks, and the masks that hide the sensitive values in each column, for scenarios that read the sink.
+/// The columns with masks, and the masks that hide the sensitive values in each column, for
+/// scenarios that read the sink.
 pub(super) fn forms(
     cols: &[TracedColumn],
     entry: Option<&ContractEntry>,
@@ -199,7 +200,8 @@ pub(super) fn check_masks(
     }
 }
 
-/// The types that the values of a column had in the sources, and have now. A cast to a wider type does not make them finer.
+/// The types that the values of a column had in the sources, and have now. A cast to a wider type
+/// does not make them finer.
 fn narrower_types<'c>(
     checker: &'c ScenarioChecker<'_, '_>,
     col: &'c TracedColumn,

@@ -1,4 +1,5 @@
-//! Sinks: switches, contracts and masks; and the checks of `Then` lines, which run before every sink.
+//! Sinks: switches, contracts and masks; and the checks of `Then` lines, which run before every
+//! sink.
 
 use super::api::ContractEntry;
 use super::choices::{
@@ -118,7 +119,8 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
         .enumerate()
     {
         if sink.damaged {
-            // Parts of a damaged sink could not be parsed: missing arguments would be follow-up errors.
+            // Parts of a damaged sink could not be parsed: missing arguments would be follow-up
+            // errors.
             let muted = checker.ctx.muted(checker.ctx.path);
             let endpoint = resolve_endpoint(
                 &muted,
@@ -270,7 +272,8 @@ fn check_then_lines(
     lines
 }
 
-/// Checks switches: sinks with `when` also need one that takes the remaining rows, and `otherwise` needs a `when`.
+/// Checks switches: sinks with `when` also need one that takes the remaining rows, and `otherwise`
+/// needs a `when`.
 fn check_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>]) {
     let ctx = checker.ctx;
     let mut by_view: BTreeMap<usize, Vec<&SinkTag>> = BTreeMap::new();
@@ -347,7 +350,8 @@ fn apply_route(
                 let SinkRoute::When(sql) = &other.route else {
                     continue;
                 };
-                // A row whose `when` is null also goes to `otherwise`, so the negation holds only where `when` is never null.
+                // A row whose `when` is null also goes to `otherwise`, so the negation holds only
+                // where `when` is never null.
                 let is_never_null = ctx
                     .engine
                     .expr(&sql.text, &schema, &checker.variables)
@@ -366,7 +370,8 @@ fn apply_route(
     }
 }
 
-/// `cols` are the columns that reach the sink, if they are known, and `rows` is what chose the rows.
+/// `cols` are the columns that reach the sink, if they are known, and `rows` is what chose the
+/// rows.
 fn check_sink(
     checker: &mut ScenarioChecker<'_, '_>,
     sink: &SinkTag,

@@ -48,7 +48,8 @@ pub(crate) fn columns(entry: &ContractEntry, view: &str) -> Vec<TracedColumn> {
     contract.fields.iter().map(column).collect()
 }
 
-/// The columns whose values a path selects: `salary=7*/part.parquet` has only some salaries, but `salary=*/part.parquet` all of them.
+/// The columns whose values a path selects: `salary=7*/part.parquet` has only some salaries, but
+/// `salary=*/part.parquet` all of them.
 pub(crate) fn chosen_by_path<'c>(path: &str, cols: &'c [TracedColumn]) -> Vec<&'c TracedColumn> {
     let chosen = path
         .split('/')
@@ -78,7 +79,8 @@ const NO_VALUE: &[&str] = &[
     "unknown",
 ];
 
-/// Whether `nulls=` has a text that may be the value of a cell. Where a field is null, it has this value then.
+/// Whether `nulls=` has a text that may be the value of a cell. Where a field is null, it has this
+/// value then.
 pub(crate) fn nulls_are_values(format: &StorageFormat) -> bool {
     let is_value = |text: &String| {
         !NO_VALUE.contains(
@@ -90,7 +92,8 @@ pub(crate) fn nulls_are_values(format: &StorageFormat) -> bool {
     format.nulls().unwrap_or_default().iter().any(is_value)
 }
 
-/// Adds the rows of the sources that a contract refers to, because they decide which references are valid.
+/// Adds the rows of the sources that a contract refers to, because they decide which references are
+/// valid.
 pub(crate) fn add_referenced_rows(
     checker: &ScenarioChecker<'_, '_>,
     contract: &Contract,
@@ -159,12 +162,14 @@ struct ContractUse {
     span: DiagnosticSpan,
     name: String,
     entry: ContractEntry,
-    /// The source that the rows come from, without a `select` in between: its index among the sources with a contract.
+    /// The source that the rows come from, without a `select` in between: its index among the
+    /// sources with a contract.
     source: Option<usize>,
 }
 
-/// Checks `@references` of every contract in a scenario: exactly one source has the contract that it refers to, and sources do
-/// not refer to each other in a cycle. `sink_inputs` has the index of the view that each sink reads.
+/// Checks `@references` of every contract in a scenario: exactly one source has the contract that
+/// it refers to, and sources do not refer to each other in a cycle. `sink_inputs` has the index of
+/// the view that each sink reads.
 pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &[Option<usize>]) {
     let ctx = checker.ctx;
     let uses = contract_uses(checker, sink_inputs);
@@ -194,7 +199,8 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
                 .map(|(i, _)| i)
                 .collect();
 
-            // A problem is reported once per contract, at the source, and not again at steps and sinks with the same contract.
+            // A problem is reported once per contract, at the source, and not again at steps and
+            // sinks with the same contract.
             let mut is_new = || {
                 reported.insert((
                     contract.name.clone(),

@@ -1,4 +1,5 @@
-//! Types the steps of a scenario: those with a body of their own, and those that use a reusable step.
+//! Types the steps of a scenario: those with a body of their own, and those that use a reusable
+//! step.
 
 use super::api::StepShape;
 use super::choices::RowChoices;
@@ -211,7 +212,8 @@ impl ScenarioChecker<'_, '_> {
         })
     }
 
-    /// All variables, and only its own functions of plugins. So a call in another step does not change this one.
+    /// All variables, and only its own functions of plugins. So a call in another step does not
+    /// change this one.
     fn bindings_of(&self, body: &StepBody) -> SqlBindings {
         let variables = self
             .variables
@@ -374,7 +376,8 @@ impl ScenarioChecker<'_, '_> {
         let kind = if self.builds_pipeline {
             self.inline(&entry, &applied, input, on_fail)?
         } else {
-            // The node stays empty, but its kind has to be right: `sources::check_references` depends on it.
+            // The node stays empty, but its kind has to be right: `sources::check_references`
+            // depends on it.
             match entry.shape {
                 StepShape::Rows => actions_node(input_node, SqlBindings::new(), Vec::new()),
                 StepShape::Set => {
@@ -432,7 +435,8 @@ impl ScenarioChecker<'_, '_> {
             .collect()
     }
 
-    /// Whether a query names a view that could not be typed. Errors of the query would be follow-up errors.
+    /// Whether a query names a view that could not be typed. Errors of the query would be follow-up
+    /// errors.
     fn reads_broken_view(&self, sql: &str, input: &ScenarioView) -> bool {
         let words: Vec<&str> = sql
             .split(|c: char| !(c.is_alphanumeric() || c == '_'))

@@ -1,4 +1,5 @@
-//! Streams: follows the columns of the window through the steps, and reports each step that needs rows of several batches.
+//! Streams: follows the columns of the window through the steps, and reports each step that needs
+//! rows of several batches.
 
 use super::column::{find, schema};
 use super::query::select;
@@ -130,13 +131,15 @@ impl ScenarioChecker<'_, '_> {
         {
             let message =
                 "a stream cannot update sessions, because a late row can move them or join them";
-            let help = "write `late=quarantine` or `late=filter` without `lateness=`; a longer `watermark=` waits for more rows";
+            let help = "write `late=quarantine` or `late=filter` without `lateness=`; a longer \
+                 `watermark=` waits for more rows";
             self.ctx
                 .emit(not_in_stream(self.ctx.span(late.range), message, help));
         }
         if let Some(on) = window.on.as_ref().filter(|_| may_be_null) {
             let message = format!(
-                "the event time `{}` may be null, and the window of such rows would never be complete",
+                "the event time `{}` may be null, and the window of such rows would never be \
+                 complete",
                 on.value
             );
             self.ctx.emit(not_in_stream(
@@ -147,7 +150,8 @@ impl ScenarioChecker<'_, '_> {
         }
     }
 
-    /// Adds the flow of the next view. `input` is `None` if the step has errors. `written` are the columns that a reusable step writes.
+    /// Adds the flow of the next view. `input` is `None` if the step has errors. `written` are the
+    /// columns that a reusable step writes.
     pub(super) fn add_flow(
         &mut self,
         step: &StepUse,

@@ -1,4 +1,5 @@
-//! What a stream cannot have apart from steps: tags about whole inputs, keys that need all rows, and sinks that replace earlier batches.
+//! What a stream cannot have apart from steps: tags about whole inputs, keys that need all rows,
+//! and sinks that replace earlier batches.
 
 use super::column::find;
 use super::followers::{self, follows_table};
@@ -143,7 +144,8 @@ impl StreamSinkChecker<'_, '_, '_> {
                 .as_ref()
                 .and_then(|location| location.shape.file_modified.as_ref());
             if time.is_some_and(|time| Some(&time.column) == modified) {
-                let message = "the time of a file can change while its rows wait, so it cannot be the event time";
+                let message = "the time of a file can change while its rows wait, so it cannot \
+                     be the event time";
                 self.reject(source.range, message, "use a time from the records");
             }
 
@@ -321,12 +323,14 @@ impl StreamSinkChecker<'_, '_, '_> {
             let help = if node.location.format.is_table() {
                 "write `mode=append` or `mode=merge`"
             } else {
-                "write `mode=append`; the path is then a directory, which gets a file for each batch"
+                "write `mode=append`; the path is then a directory, which gets a file for each \
+                 batch"
             };
             return reject("this sink would replace its rows with each batch", help);
         }
         if !is_log && !node.location.format.is_table() && !node.adds_files() {
-            let help = "write `type=delta`, or a local directory with `mode=append` and without `partition=`";
+            let help = "write `type=delta`, or a local directory with `mode=append` and without \
+                 `partition=`";
             return reject("these files cannot remember what a stream has read", help);
         }
 
@@ -378,7 +382,8 @@ impl StreamSinkChecker<'_, '_, '_> {
         {
             let columns = key.columns.join(", ");
             let help = format!(
-                "name the column that decides in `{}`: `@key({columns}, duplicates=keep_last, order=COLUMN)`",
+                "name the column that decides in `{}`: \
+                 `@key({columns}, duplicates=keep_last, order=COLUMN)`",
                 contract.name
             );
             reject(

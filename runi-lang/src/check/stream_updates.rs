@@ -1,4 +1,5 @@
-//! `late=update`: each sink has to replace all rows of a window, also those of groups that a late row removes.
+//! `late=update`: each sink has to replace all rows of a window, also those of groups that a late
+//! row removes.
 
 use super::column::{TracedColumn, find};
 use super::location::SinkMode;
@@ -9,7 +10,8 @@ use runi_model::ir::{RowRoute, SinkNode};
 use runi_model::sql::{StreamColumnRole, StreamFlow, UnboundedReason};
 use std::collections::BTreeMap;
 
-/// Checks the sinks, and notes by which edge they find a window. `inputs` has the view of each sink.
+/// Checks the sinks, and notes by which edge they find a window. `inputs` has the view of each
+/// sink.
 pub(super) fn check(
     checker: &mut ScenarioChecker<'_, '_>,
     sinks: &[CheckedSink],
@@ -91,7 +93,9 @@ fn edge(
             "`type=delta` or a table of a database, with "
         };
         return Err(UnboundedReason {
-            why: "with `late=update`, a sink has to replace all rows of a window, and this one cannot".to_owned(),
+            why: "with `late=update`, a sink has to replace all rows of a window, and this one \
+                 cannot"
+                .to_owned(),
             help: format!("{missing}write {target}`mode=replace, by={name}`"),
         });
     };

@@ -17,8 +17,8 @@ fn topic(endpoint: &ResolvedEndpoint) -> Option<&TopicOptions> {
     }
 }
 
-/// Reports fields that cannot hold their part of a message, and a `key=` that the contract lacks, or whose sensitive values would also be in
-/// a field without a label.
+/// Reports fields that cannot hold their part of a message, and a `key=` that the contract lacks,
+/// or whose sensitive values would also be in a field without a label.
 pub(crate) fn check_source(
     ctx: &CheckContext<'_>,
     endpoint: &ResolvedEndpoint,

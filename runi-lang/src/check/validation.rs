@@ -9,7 +9,8 @@ use runi_model::ir::{
 use runi_model::scalar::Percent;
 use std::sync::Arc;
 
-/// Builds a pipeline that reads `location` and writes nothing. Its run reports which rows break which rule, and fails if there are any.
+/// Builds a pipeline that reads `location` and writes nothing. Its run reports which rows break
+/// which rule, and fails if there are any.
 ///
 /// `data` is the name of the data in messages.
 #[must_use]

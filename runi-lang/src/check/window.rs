@@ -1,7 +1,9 @@
 //! `@window`: adds the start and end of each window that a row's event time is in.
 //!
-//! A tumbling window is an assignment. A `select` computes sliding windows, which can repeat a row, and sessions, which depend on other
-//! rows. For all three, `window_start <= event time < window_end`. A row without an event time is kept once, with null for both.
+//! A tumbling window is an assignment. A `select` computes sliding windows, which can repeat a row,
+//! and sessions, which depend on other rows. For all three,
+//! `window_start <= event time < window_end`. A row without an event time is kept once, with null
+//! for both.
 
 use super::column::{TracedColumn, find, names};
 use super::ctx::CheckContext;
@@ -20,7 +22,8 @@ use runi_model::types::{DataType, TimeUnit};
 /// The most windows that one row may be in. The row is repeated for each.
 const MAX_WINDOWS_PER_ROW: u64 = 10_000;
 
-/// The longest window, 100 years: with longer ones, start and end may not fit a timestamp in nanoseconds.
+/// The longest window, 100 years: with longer ones, start and end may not fit a timestamp in
+/// nanoseconds.
 const MAX_LENGTH: Duration = Duration {
     ms: 36_525 * 86_400_000,
 };
@@ -34,8 +37,8 @@ impl ScenarioChecker<'_, '_> {
         }
     }
 
-    /// Adds a node after the source that has the event time. It is not part of the source, because a source has exactly the columns of its
-    /// contract.
+    /// Adds a node after the source that has the event time. It is not part of the source, because
+    /// a source has exactly the columns of its contract.
     fn add_window(&mut self, window: &WindowTag) {
         let on = window.on.as_ref().map(|on| on.value.as_str());
         let at = self
@@ -66,7 +69,8 @@ impl ScenarioChecker<'_, '_> {
         }
     }
 
-    /// Reports a stream whose contract has a key, but no window: uniqueness would have to be checked over all rows, forever.
+    /// Reports a stream whose contract has a key, but no window: uniqueness would have to be
+    /// checked over all rows, forever.
     fn check_missing_window(&self) {
         // A stream checks its keys itself. Here the environment has replaced it with a file.
         let Some(stream) = self
@@ -94,14 +98,18 @@ impl ScenarioChecker<'_, '_> {
         if contract.is_some_and(|entry| !entry.binding.contract.keys.is_empty()) {
             self.ctx.emit(types::bad_window(
                 self.ctx.span(source.range),
-                format!("`{stream}` is unbounded and its contract has a key, so the scenario needs a window"),
+                format!(
+                    "`{stream}` is unbounded and its contract has a key, so the scenario \
+                     needs a window"
+                ),
                 "add `@window(…, on=column)`: keys are unique within a window",
             ));
         }
     }
 }
 
-/// Checks a window and adds its two columns to `cols`, those of `node`. Returns what computes them; `None` after an error.
+/// Checks a window and adds its two columns to `cols`, those of `node`. Returns what computes them;
+/// `None` after an error.
 fn add_columns(
     ctx: &CheckContext<'_>,
     window: &WindowTag,
@@ -176,7 +184,8 @@ fn add_columns(
         return None;
     }
 
-    // `date_bin` returns the unit of its argument, so it would cut off the fractions that the windows need.
+    // `date_bin` returns the unit of its argument, so it would cut off the fractions that the
+    // windows need.
     let is_finer = event.as_ref().is_some_and(|event| {
         matches!(event.column.ty, DataType::Timestamp { .. }) && event.column.ty != ty
     });
@@ -344,7 +353,8 @@ fn interval(ms: u64) -> String {
     format!("interval '{ms} milliseconds'")
 }
 
-/// One row per window: the last window that starts at or before the event, and the earlier ones that still contain it.
+/// One row per window: the last window that starts at or before the event, and the earlier ones
+/// that still contain it.
 fn sliding(length: Duration, every: Duration, event: &str, columns: &str, ty: &DataType) -> String {
     let hops = hops(length, every);
     let micros = DataType::Timestamp {
@@ -366,16 +376,18 @@ fn sliding(length: Duration, every: Duration, event: &str, columns: &str, ty: &D
     let end = format!("\"#start\" + {}", interval(length.ms));
 
     format!(
-        "select {columns}, {} as window_start, {} as window_end from (select {columns}, \"#hop\", {start} as \"#start\" \
-         from unnest(range(0, {hops})) as \"#hops\"(\"#hop\") cross join input) as \"#windows\" \
-         where {end} > {event} or ({event} is null and \"#hop\" = 0)",
+        "select {columns}, {} as window_start, {} as window_end from (select {columns}, \
+         \"#hop\", {start} as \"#start\" from unnest(range(0, {hops})) as \"#hops\"(\"#hop\") \
+         cross join input) as \"#windows\" where {end} > {event} or ({event} is null and \
+         \"#hop\" = 0)",
         cast_sql("\"#start\"", ty),
         cast_sql(&end, ty),
     )
 }
 
-/// Groups rows of one key that are less than the gap apart. A session starts at its first row and ends one gap after its last. Each
-/// stage uses only plain columns in its window functions, so that the planner keeps one partitioning per stage.
+/// Groups rows of one key that are less than the gap apart. A session starts at its first row and
+/// ends one gap after its last. Each stage uses only plain columns in its window functions, so that
+/// the planner keeps one partitioning per stage.
 fn session(gap: Duration, event: &str, columns: &str, by: &[String], ty: &DataType) -> String {
     let keys = by.iter().map(|key| format!("{key}, ")).collect::<String>();
     let gap = interval(gap.ms);
@@ -383,13 +395,15 @@ fn session(gap: Duration, event: &str, columns: &str, by: &[String], ty: &DataTy
     let part = format!("partition by {keys}\"#untimed\"");
     let ordered = format!("{part} order by \"#at\"");
     format!(
-        "select {columns}, {} as window_start, {} as window_end \
-         from (select {columns}, min(\"#at\") over ({part}, \"#session\") as \"#start\", max(\"#at\") over ({part}, \"#session\") as \"#last\" \
-         from (select {columns}, \"#at\", \"#untimed\", sum(\"#first\") over ({ordered} rows unbounded preceding) as \"#session\" \
-         from (select {columns}, \"#at\", \"#untimed\", case when \"#at\" < \"#before\" + {gap} then 0 else 1 end as \"#first\" \
-         from (select {columns}, \"#at\", \"#untimed\", lag(\"#at\") over ({ordered}) as \"#before\" \
-         from (select {columns}, {at} as \"#at\", {event} is null as \"#untimed\" \
-         from input) as \"#times\") as \"#lags\") as \"#firsts\") as \"#sessions\") as \"#edges\"",
+        "select {columns}, {} as window_start, {} as window_end from (select {columns}, \
+         min(\"#at\") over ({part}, \"#session\") as \"#start\", max(\"#at\") over ({part}, \
+         \"#session\") as \"#last\" from (select {columns}, \"#at\", \"#untimed\", \
+         sum(\"#first\") over ({ordered} rows unbounded preceding) as \"#session\" from (select \
+         {columns}, \"#at\", \"#untimed\", case when \"#at\" < \"#before\" + {gap} then 0 else 1 \
+         end as \"#first\" from (select {columns}, \"#at\", \"#untimed\", lag(\"#at\") over \
+         ({ordered}) as \"#before\" from (select {columns}, {at} as \"#at\", {event} is null as \
+         \"#untimed\" from input) as \"#times\") as \"#lags\") as \"#firsts\") as \"#sessions\") \
+         as \"#edges\"",
         cast_sql("\"#start\"", ty),
         cast_sql(&format!("\"#last\" + {gap}"), ty),
     )

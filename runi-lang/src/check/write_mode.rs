@@ -16,7 +16,8 @@ use runi_model::schema::Column;
 use runi_model::sql::{Influence, cast_sql};
 use runi_model::types::DataType;
 
-/// The mode of a sink. `rows` gets what decides by sensitive data which rows the target has. After an error, the mode is not complete.
+/// The mode of a sink. `rows` gets what decides by sensitive data which rows the target has. After
+/// an error, the mode is not complete.
 pub(crate) fn write_mode(
     checker: &ScenarioChecker<'_, '_>,
     sink: &SinkTag,
@@ -128,8 +129,8 @@ fn check_history_masks(
     mode: &DiagnosticSpan,
     rows: &mut RowChoices,
 ) {
-    // A version without a change is left out, so the number of versions shows how often a value has changed. Masked values show
-    // this themselves.
+    // A version without a change is left out, so the number of versions shows how often a value has
+    // changed. Masked values show this themselves.
     let mask = |col: &&TracedColumn| contract?.field(&col.column.name)?.sensitivity.mask.as_ref();
     for col in cols.iter().filter(|col| mask(col).is_none()) {
         rows.add(mode.clone(), "`mode=history`", col.value.clone());
@@ -157,7 +158,8 @@ fn replaced_by(
     cols: &[TracedColumn],
 ) -> Vec<String> {
     let ctx = checker.ctx;
-    // If the environment chooses a database, the sink has no partitions there, but should replace the same rows.
+    // If the environment chooses a database, the sink has no partitions there, but should replace
+    // the same rows.
     let written = sink
         .args
         .text("partition")
@@ -232,7 +234,8 @@ fn replaced_by(
     columns.into_iter().map(|(column, _)| column.name).collect()
 }
 
-/// The columns of `partition=`, whose values are the names of directories. `rows` is as in [`write_mode`].
+/// The columns of `partition=`, whose values are the names of directories. `rows` is as in
+/// [`write_mode`].
 pub(crate) fn partition(
     checker: &ScenarioChecker<'_, '_>,
     sink: &SinkTag,
@@ -310,7 +313,8 @@ pub(crate) fn partition(
     columns.into_iter().map(|(column, _)| column.name).collect()
 }
 
-/// Reports a column that cannot name the directories of files. A table finds its files by its log instead.
+/// Reports a column that cannot name the directories of files. A table finds its files by its log
+/// instead.
 fn check_directory(
     checker: &ScenarioChecker<'_, '_>,
     mode: SinkMode,
@@ -320,7 +324,8 @@ fn check_directory(
 ) {
     if name.starts_with(['.', '_']) {
         let message = format!(
-            "readers would skip the directories of `{name}`, because names that start with `_` or `.` are hidden"
+            "readers would skip the directories of `{name}`, because names that start with `_` \
+             or `.` are hidden"
         );
         checker.ctx.emit(connector_argument(
             span.clone(),
@@ -338,7 +343,8 @@ fn check_directory(
     }
 }
 
-/// The written columns that an argument names, such as `by="day, region"` at `span`, with their masks. Reports unknown ones.
+/// The written columns that an argument names, such as `by="day, region"` at `span`, with their
+/// masks. Reports unknown ones.
 fn written_columns<'n>(
     checker: &ScenarioChecker<'_, '_>,
     wanted: impl Iterator<Item = &'n str>,
@@ -362,7 +368,8 @@ fn written_columns<'n>(
     found
 }
 
-/// The key of a sink that replaces or ends other rows. Reports a contract that does not identify its rows.
+/// The key of a sink that replaces or ends other rows. Reports a contract that does not identify
+/// its rows.
 fn key(
     checker: &ScenarioChecker<'_, '_>,
     mode: &str,
@@ -393,7 +400,8 @@ fn key(
 
     if key.on_fail.unwrap_or(contract.on_fail) == OnFail::Warn {
         let message = format!(
-            "two rows with the same key would both be written, because `{name}` only warns about them"
+            "two rows with the same key would both be written, because `{name}` only warns about \
+             them"
         );
         return reject(
             message,
@@ -412,7 +420,8 @@ fn key(
         .find_map(|column| Some((column, mask(column).filter(changes)?)))
     {
         let message = format!(
-            "`@mask({})` hides which rows have the same `{column}`, but `mode={mode}` has to find them",
+            "`@mask({})` hides which rows have the same `{column}`, but `mode={mode}` has to \
+             find them",
             mask.name()
         );
         return reject(message, "use `@mask(hash)`, or another key".to_owned());
@@ -454,7 +463,8 @@ fn versioned_key(
         contract.name
     );
     let help = format!(
-        "add the fields `{VALID_FROM} timestamp` and `{VALID_TO} timestamp`, and write `@key({by}, {VALID_FROM})`"
+        "add the fields `{VALID_FROM} timestamp` and `{VALID_TO} timestamp`, and write \
+         `@key({by}, {VALID_FROM})`"
     );
     checker
         .ctx
@@ -462,7 +472,8 @@ fn versioned_key(
     None
 }
 
-/// For `mode=history`, adds the end of each version, which the sink computes. Returns the node with this column.
+/// For `mode=history`, adds the end of each version, which the sink computes. Returns the node with
+/// this column.
 pub(crate) fn add_end(
     checker: &mut ScenarioChecker<'_, '_>,
     sink: &SinkTag,

@@ -6,9 +6,11 @@
 //!                         └────► check ◄───────── contract(name), steps(name)
 //! ```
 //!
-//! A query about one file reads other files only through `contract(name)` and `steps(name)`. These read the index, which contains
-//! summaries. An edit of a body therefore re-runs `model`, `summary` and `check` of its own file only, and an edit of a signature
-//! also re-runs the checks of the files that looked up that name. So does an edit of a reusable step that changes its [`flows`]. Diagnostics are part of the values.
+//! A query about one file reads other files only through `contract(name)` and `steps(name)`. These
+//! read the index, which contains summaries. An edit of a body therefore re-runs `model`, `summary`
+//! and `check` of its own file only, and an edit of a signature also re-runs the checks of the
+//! files that looked up that name. So does an edit of a reusable step that changes its [`flows`].
+//! Diagnostics are part of the values.
 
 mod lookup;
 mod stats;
@@ -113,7 +115,8 @@ impl CompilerDatabase {
     }
 }
 
-/// The model of a file. Salsa does not compare it, because nearly every edit changes it; [`summary`] is compared instead.
+/// The model of a file. Salsa does not compare it, because nearly every edit changes it;
+/// [`summary`] is compared instead.
 #[salsa::tracked(no_eq)]
 pub fn model(db: &dyn Db, file: FileInput) -> Arc<LoweredFile> {
     lock(db.counters()).parsed += 1;
@@ -139,7 +142,8 @@ pub struct FileCheck {
     pub dependencies: Vec<LookupDependency>,
 }
 
-/// Checks one file. Without an engine, the result contains only the problems of parsing and lowering.
+/// Checks one file. Without an engine, the result contains only the problems of parsing and
+/// lowering.
 #[salsa::tracked]
 pub fn check(db: &dyn Db, file: FileInput) -> Arc<FileCheck> {
     lock(db.counters()).checked += 1;
@@ -179,7 +183,8 @@ pub fn check(db: &dyn Db, file: FileInput) -> Arc<FileCheck> {
     })
 }
 
-/// How the outputs of the reusable steps of a file depend on what they read. Empty without an engine.
+/// How the outputs of the reusable steps of a file depend on what they read. Empty without an
+/// engine.
 #[salsa::tracked]
 pub fn flows(db: &dyn Db, file: FileInput) -> Vec<Arc<StepFlows>> {
     let (FileItems::Feature(feature), Some(engine)) = (&model(db, file).items, db.engine()) else {
@@ -192,7 +197,8 @@ pub fn flows(db: &dyn Db, file: FileInput) -> Vec<Arc<StepFlows>> {
         .collect()
 }
 
-/// Whether an SQL syntax error follows from an unclosed quote or bracket above it in the same body, which the parser has reported.
+/// Whether an SQL syntax error follows from an unclosed quote or bracket above it in the same body,
+/// which the parser has reported.
 fn follows_from_unclosed(error: &Diagnostic, reported: &[Diagnostic], text: &str) -> bool {
     let start = |diagnostic: &Diagnostic| {
         diagnostic
@@ -242,7 +248,8 @@ fn step_names(db: &dyn Db) -> Vec<String> {
         .names(ExportNamespace::Step)
 }
 
-/// Creates or updates the shared inputs. Equal values are not set, because salsa counts every set as a change.
+/// Creates or updates the shared inputs. Equal values are not set, because salsa counts every set
+/// as a change.
 pub fn set_world(
     db: &mut CompilerDatabase,
     index: &Arc<WorkspaceIndex>,

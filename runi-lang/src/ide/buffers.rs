@@ -47,7 +47,8 @@ impl EditorBuffers {
     }
 }
 
-/// Without a time, each check compares the content, and the check cache never takes a buffer for the file.
+/// Without a time, each check compares the content, and the check cache never takes a buffer for
+/// the file.
 fn stat_of(text: &str) -> FileStat {
     FileStat {
         size: text.len() as u64,

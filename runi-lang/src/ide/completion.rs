@@ -1,4 +1,5 @@
-//! Proposes what can be written at a location. The text around it is unfinished, so the token before the word decides.
+//! Proposes what can be written at a location. The text around it is unfinished, so the token
+//! before the word decides.
 
 use super::document::{EditorDocument, arguments, child_text, tag_name, tokens, words};
 use super::scope::{SqlScope, VisibleTable, table_of, written};

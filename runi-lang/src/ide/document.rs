@@ -105,7 +105,8 @@ pub(super) fn tag_name(tag: &SyntaxNode) -> String {
         .unwrap_or_default()
 }
 
-/// The arguments of a tag that have a value: their names, which may be empty, their values and the ranges of these.
+/// The arguments of a tag that have a value: their names, which may be empty, their values and the
+/// ranges of these.
 pub(super) fn arguments(tag: &SyntaxNode) -> Vec<(String, String, TextRange)> {
     let argument = |arg: SyntaxNode| {
         let (value, range) = child_text(&arg, SyntaxKind::Value)?;
@@ -145,7 +146,8 @@ impl SqlWord {
     }
 }
 
-/// The SQL tokens that begins at `start`, without comments. It is read again, because the tree has a code span as a single token.
+/// The SQL tokens that begins at `start`, without comments. It is read again, because the tree has
+/// a code span as a single token.
 pub(super) fn words(sql: &str, start: TextSize) -> Vec<SqlWord> {
     const BEFORE: &str = "@do ";
     let tree = syntax::parse(&format!("{BEFORE}{sql}"), FileKind::Feature).syntax();

@@ -1,4 +1,5 @@
-//! Describes the name under the cursor: its type, its contract, why it is sensitive, and where its values come from.
+//! Describes the name under the cursor: its type, its contract, why it is sensitive, and where its
+//! values come from.
 
 use super::document::{EditorDocument, tokens};
 use super::names::{OccurrenceRole, Symbol};
@@ -15,7 +16,8 @@ pub struct HoverInfo {
     pub range: TextRange,
     /// A declaration.
     pub code: String,
-    /// Paragraphs with names in backticks. They contain text of the workspace, so they are not Markdown.
+    /// Paragraphs with names in backticks. They contain text of the workspace, so they are not
+    /// Markdown.
     pub notes: Vec<String>,
 }
 

@@ -1,7 +1,9 @@
-//! Answers the questions of an editor with plain values: paths of the workspace, and ranges of bytes. Nothing here knows the protocol.
+//! Answers the questions of an editor with plain values: paths of the workspace, and ranges of
+//! bytes. Nothing here knows the protocol.
 //!
-//! [`WorkspaceAnalysis`] has two speeds. [`WorkspaceAnalysis::check_buffers`] follows each key, and checks only open files. A [`FullCheck`] looks at the disk
-//! and at all files, on another thread and in a second [`Workspace`]. When it has finished, the two workspaces change places.
+//! [`WorkspaceAnalysis`] has two speeds. [`WorkspaceAnalysis::check_buffers`] follows each key, and
+//! checks only open files. A [`FullCheck`] looks at the disk and at all files, on another thread
+//! and in a second [`Workspace`]. When it has finished, the two workspaces change places.
 //!
 //! ```text
 //! buffers      unsaved texts over the disk
@@ -214,7 +216,8 @@ fn own_problems(workspace: &Workspace, path: &str, text: &str) -> Vec<Diagnostic
 }
 
 impl WorkspaceAnalysis {
-    /// `root` is the directory with `Runi.toml`, or `None` for a file that has no workspace. Nothing is read before the first whole check.
+    /// `root` is the directory with `Runi.toml`, or `None` for a file that has no workspace.
+    /// Nothing is read before the first whole check.
     ///
     /// # Errors
     /// When a workspace without files cannot be opened.
@@ -274,7 +277,8 @@ impl WorkspaceAnalysis {
         self.root.is_none() || self.settled == self.revision
     }
 
-    /// Checks the edited texts, and the other open files that depend on them. Returns the paths whose problems may have changed.
+    /// Checks the edited texts, and the other open files that depend on them. Returns the paths
+    /// whose problems may have changed.
     pub fn check_buffers(&mut self) -> BTreeSet<String> {
         if self.edited.is_empty() {
             return BTreeSet::new();
@@ -405,7 +409,8 @@ impl WorkspaceAnalysis {
         all
     }
 
-    /// The text of a file after all its safe fixes that cause no new error in it. `None` if it stays the same.
+    /// The text of a file after all its safe fixes that cause no new error in it. `None` if it
+    /// stays the same.
     pub fn fixed(&mut self, path: &str) -> Option<String> {
         let (text, diagnostics) = (self.text(path)?, self.diagnostics(path));
         let (workspace, engine) = (&mut self.current.workspace, &self.settings.engine);
@@ -440,7 +445,8 @@ impl WorkspaceAnalysis {
     }
 }
 
-/// The smallest replacement that makes `after` of `before`: the range in `before`, and the new text.
+/// The smallest replacement that makes `after` of `before`: the range in `before`, and the new
+/// text.
 #[must_use]
 pub fn difference<'a>(before: &str, after: &'a str) -> (TextRange, &'a str) {
     let same = |(a, b): (char, char)| (a == b).then(|| a.len_utf8());

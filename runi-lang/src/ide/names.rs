@@ -24,7 +24,8 @@ pub(super) enum Symbol {
         item: TextSize,
         name: String,
     },
-    /// A computed column or a parameter, in the scenario or the reusable step that begins at `item`.
+    /// A computed column or a parameter, in the scenario or the reusable step that begins at
+    /// `item`.
     Column {
         item: TextSize,
         name: String,
@@ -35,7 +36,8 @@ pub(super) enum Symbol {
 pub(super) enum OccurrenceRole {
     Use,
     Definition,
-    /// The range is a tag without `as`, whose view is named after its contract or its reusable step.
+    /// The range is a tag without `as`, whose view is named after its contract or its reusable
+    /// step.
     Unnamed,
 }
 
@@ -49,7 +51,8 @@ pub(super) struct SymbolOccurrence {
 }
 
 impl EditorDocument<'_> {
-    /// The names in the items that touch `range`. Without `with_columns`, those of columns in scenarios are left out, which is much faster.
+    /// The names in the items that touch `range`. Without `with_columns`, those of columns in
+    /// scenarios are left out, which is much faster.
     pub(super) fn names(&self, range: TextRange, with_columns: bool) -> Vec<SymbolOccurrence> {
         let mut finder = OccurrenceFinder {
             document: self,
@@ -611,7 +614,8 @@ impl OccurrenceFinder<'_> {
     }
 }
 
-/// Whether a word is a name, but not that of a function or of the type of a literal, as in `date '2026-01-05'`.
+/// Whether a word is a name, but not that of a function or of the type of a literal, as in
+/// `date '2026-01-05'`.
 pub(super) fn is_value(words: &[SqlWord], at: usize) -> bool {
     words.get(at).is_some_and(SqlWord::is_name)
         && !words

@@ -193,8 +193,8 @@ impl WorkspaceAnalysis {
         items
     }
 
-    /// The contracts, reusable steps and scenarios whose names have the letters of `query` in this order, each with its path. The best
-    /// matches come first.
+    /// The contracts, reusable steps and scenarios whose names have the letters of `query` in this
+    /// order, each with its path. The best matches come first.
     #[must_use]
     pub fn search(&self, query: &str) -> Vec<(String, OutlineItem)> {
         let (workspace, query) = (&self.current.workspace, query.to_lowercase());

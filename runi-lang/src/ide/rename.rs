@@ -1,4 +1,5 @@
-//! Renames a contract, a field, a reusable step, or a source or step of a scenario. The compiler checks the result before the editor gets it.
+//! Renames a contract, a field, a reusable step, or a source or step of a scenario. The compiler
+//! checks the result before the editor gets it.
 
 use super::WorkspaceAnalysis;
 use super::buffers::BufferTexts;
@@ -26,7 +27,8 @@ pub enum RenameError {
     #[error("a herd cannot be renamed here, because clusters know it by its name")]
     Herd,
     #[error(
-        "a computed column or a parameter cannot be renamed here; if a contract has it, rename its field there"
+        "a computed column or a parameter cannot be renamed here; if a contract has it, rename \
+         its field there"
     )]
     ComputedColumn,
     #[error("`{new}` cannot be a name; use letters, digits and `_`, and avoid SQL keywords")]
@@ -49,7 +51,8 @@ pub enum RenameError {
         message: String,
     },
     #[error(
-        "{view} would get different columns; use `as` in its SQL, or rename the column in its step first"
+        "{view} would get different columns; use `as` in its SQL, or rename the column in its \
+         step first"
     )]
     ChangesColumns { view: String },
     #[error("`{scenario}` in {path} {reason}")]
@@ -178,7 +181,8 @@ impl WorkspaceAnalysis {
         }
     }
 
-    /// The edits that rename `symbol` in all files, and the editor's texts with these edits applied.
+    /// The edits that rename `symbol` in all files, and the editor's texts with these edits
+    /// applied.
     fn collect_edits(
         &self,
         path: &str,
@@ -248,7 +252,8 @@ impl WorkspaceAnalysis {
     }
 }
 
-/// An error or a warning that a file has more often than before. Offsets and messages change with the name.
+/// An error or a warning that a file has more often than before. Offsets and messages change with
+/// the name.
 fn new_problem<'r>(before: &'r CheckReport, after: &'r CheckReport) -> Option<&'r Diagnostic> {
     let mut counts: BTreeMap<(&str, &str), isize> = BTreeMap::new();
     for found in &before.diagnostics {
@@ -266,8 +271,8 @@ fn new_problem<'r>(before: &'r CheckReport, after: &'r CheckReport) -> Option<&'
 }
 
 impl EditorDocument<'_> {
-    /// The old or the new name of a view, if a `with` in a scenario with one of these edits defines it too. The query would still compile, but
-    /// read other rows.
+    /// The old or the new name of a view, if a `with` in a scenario with one of these edits defines
+    /// it too. The query would still compile, but read other rows.
     fn shadowed(
         &self,
         symbol: &Symbol,
@@ -325,7 +330,8 @@ impl EditorDocument<'_> {
             .flat_map(|feature| &feature.scenarios)
         {
             match symbol {
-                // Sources and sinks keep their names, because environments, tests and earlier runs know them.
+                // Sources and sinks keep their names, because environments, tests and earlier runs
+                // know them.
                 Symbol::Contract(old) if snake_case(old) != snake_case(new) => {
                     for source in scenario.sources.iter().filter(|source| {
                         source.name.is_none() && source.args.text("contract") == Some(old)

@@ -1,7 +1,9 @@
-//! Renames a field together with its column: in the scenarios that use its contract, and in the contracts that they pass the column on to.
+//! Renames a field together with its column: in the scenarios that use its contract, and in the
+//! contracts that they pass the column on to.
 //!
-//! In such a scenario, each column with the old name gets the new one, which must not occur there yet. Then no name can refer to something
-//! else afterwards. Data keeps the old name, so the contracts get a `@renamed_from`.
+//! In such a scenario, each column with the old name gets the new one, which must not occur there
+//! yet. Then no name can refer to something else afterwards. Data keeps the old name, so the
+//! contracts get a `@renamed_from`.
 
 use super::WorkspaceAnalysis;
 use super::document::{EditorDocument, SqlWord, arguments, child_text, tag_name, tokens, words};
@@ -115,8 +117,9 @@ impl<'a> FieldRename<'a> {
             .collect();
         self.is_used.then(|| {
             format!(
-                "`{}` is now `{}` in {}. Sources may keep the old name, but outputs get the new one. \
-                 Save all files; `runi test --update` then updates the goldens, and `runi diff` shows who is affected.",
+                "`{}` is now `{}` in {}. Sources may keep the old name, but outputs get the new \
+                 one. Save all files; `runi test --update` then updates the goldens, and \
+                 `runi diff` shows who is affected.",
                 self.old,
                 self.new,
                 contracts.join(", ")
@@ -124,7 +127,8 @@ impl<'a> FieldRename<'a> {
         })
     }
 
-    /// The columns of each source and step with their types, as they have to be after the rename if `expected` is set.
+    /// The columns of each source and step with their types, as they have to be after the rename if
+    /// `expected` is set.
     pub(super) fn columns(
         &self,
         analysis: &WorkspaceAnalysis,
@@ -179,7 +183,8 @@ impl<'a> FieldRename<'a> {
                 contract: contract.clone(),
                 name: self.old.to_owned(),
             };
-            // A scenario has its uses already, and a reusable step may read the contract through a parameter.
+            // A scenario has its uses already, and a reusable step may read the contract through a
+            // parameter.
             let is_in_scenario = |range: &TextRange| {
                 document
                     .scenarios()
@@ -346,7 +351,8 @@ impl<'a> FieldRename<'a> {
         found
     }
 
-    /// Adds `@renamed_from` to the contracts of a file. It replaces one that the new name would contradict.
+    /// Adds `@renamed_from` to the contracts of a file. It replaces one that the new name would
+    /// contradict.
     fn aliases(&self, document: &EditorDocument<'_>) -> TextReplacements {
         let alias = format!(
             "@renamed_from({}, to={})",
@@ -398,7 +404,8 @@ impl<'a> FieldRename<'a> {
     }
 }
 
-/// Whether a word may be a column. A part of a struct, the type of a cast and the unit of `extract` or of an interval are not.
+/// Whether a word may be a column. A part of a struct, the type of a cast and the unit of `extract`
+/// or of an interval are not.
 fn is_column(words: &[SqlWord], at: usize, tables: &[VisibleTable]) -> bool {
     let back = |count: usize| at.checked_sub(count).and_then(|before| words.get(before));
     let follows = |count: usize, text: &str| back(count).is_some_and(|word| word.is(text));
@@ -441,7 +448,8 @@ impl EditorDocument<'_> {
             .is_some_and(|entry| entry.binding.contract.field(field).is_some())
     }
 
-    /// Groups of contracts that have to agree on the name of a field: those that get the same column, and the sources of its values.
+    /// Groups of contracts that have to agree on the name of a field: those that get the same
+    /// column, and the sources of its values.
     fn links<'s>(&self, scenario: &'s ScenarioDef, field: &str) -> Vec<Vec<&'s str>> {
         let tables = self.tables(scenario, true);
         let mut links = Vec::new();

@@ -42,7 +42,8 @@ pub(super) fn table_of(name: String, contract: &Contract) -> VisibleTable {
 }
 
 impl EditorDocument<'_> {
-    /// The sources of a scenario, and then its steps. Finding their columns costs as much as a check.
+    /// The sources of a scenario, and then its steps. Finding their columns costs as much as a
+    /// check.
     pub(super) fn tables(&self, scenario: &ScenarioDef, with_columns: bool) -> Vec<VisibleTable> {
         let feature = self.feature().filter(|_| with_columns);
         let mut columns = feature.into_iter().flat_map(|file| {
@@ -61,7 +62,8 @@ impl EditorDocument<'_> {
             .collect()
     }
 
-    /// The input of a reusable step with its parameters as columns, the tables that it is given, and its output.
+    /// The input of a reusable step with its parameters as columns, the tables that it is given,
+    /// and its output.
     pub(super) fn tables_of_step(&self, step: &StepDef) -> Vec<VisibleTable> {
         let column = |name: String, ty: String| ColumnFacts {
             name,

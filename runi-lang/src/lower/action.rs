@@ -9,7 +9,8 @@ use rowan::TextRange;
 use runi_model::diagnostics::nearest_word;
 use runi_model::diagnostics::syntax as codes;
 
-const FORMS: &str = "write `column = expression`, `rename a to b`, `drop a, b`, `keep a, b`, `drop where e`, `keep where e`, or a query that begins with `select` or `with`";
+const FORMS: &str = "write `column = expression`, `rename a to b`, `drop a, b`, `keep a, b`, \
+     `drop where e`, `keep where e`, or a query that begins with `select` or `with`";
 
 /// Reads a `@do`. The parser has reported a missing body.
 pub(super) fn do_block(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<DoBlock> {
@@ -230,7 +231,8 @@ fn assignments(
     (!is_broken).then_some(StepAction::Assign(result))
 }
 
-/// Reports parts of a step that exclude each other, and removes one of them, so that later checks do not report it again.
+/// Reports parts of a step that exclude each other, and removes one of them, so that later checks
+/// do not report it again.
 pub(super) fn check_body(cx: &mut LowerContext<'_>, body: &mut StepBody) {
     let is_query = |block: &DoBlock| matches!(block.action, StepAction::Query(_));
     if let Some(query) = body.actions.iter().position(is_query)

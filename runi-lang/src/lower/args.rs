@@ -113,7 +113,8 @@ pub(super) fn text(value: &Spanned<ArgValue>) -> Spanned<String> {
 }
 
 impl LowerContext<'_> {
-    /// Reports invalid arguments: named ones that are not in `known`, more than `positional` unnamed ones, and repeated ones.
+    /// Reports invalid arguments: named ones that are not in `known`, more than `positional`
+    /// unnamed ones, and repeated ones.
     pub(super) fn check_args(&mut self, tag: &TagNode, positional: usize, known: &[&str]) {
         self.check_repeated_args(&tag.args);
         if self.is_damaged(tag.range()) {
@@ -189,7 +190,8 @@ impl LowerContext<'_> {
         value
     }
 
-    /// The argument of a tag that takes exactly one, without a name. Reports it when it is missing, and all others.
+    /// The argument of a tag that takes exactly one, without a name. Reports it when it is missing,
+    /// and all others.
     pub(super) fn single(
         &mut self,
         tag: &TagNode,
@@ -236,7 +238,8 @@ impl LowerContext<'_> {
         texts
     }
 
-    /// Reads one of the `known` words and reports any other. `what` names the kind of value, without an article.
+    /// Reads one of the `known` words and reports any other. `what` names the kind of value,
+    /// without an article.
     pub(super) fn choice(
         &mut self,
         value: &Spanned<ArgValue>,
@@ -319,7 +322,8 @@ impl LowerContext<'_> {
         self.policy(value)
     }
 
-    /// Reports an unknown tag among the tags of these positions. Returns the known one that was probably meant.
+    /// Reports an unknown tag among the tags of these positions. Returns the known one that was
+    /// probably meant.
     pub(super) fn unknown_tag(
         &mut self,
         tag: &TagNode,

@@ -65,7 +65,8 @@ impl<'a> LowerContext<'a> {
         DiagnosticSpan::range(self.path, range)
     }
 
-    /// Whether the parser reported a problem in this range. Missing parts are then not reported again.
+    /// Whether the parser reported a problem in this range. Missing parts are then not reported
+    /// again.
     pub(super) fn is_damaged(&self, range: TextRange) -> bool {
         let first = self
             .problem_offsets
@@ -95,7 +96,8 @@ impl<'a> LowerContext<'a> {
         ));
     }
 
-    /// Reports a value that cannot be parsed. `what` names the kind of value, and `wanted` describes its form.
+    /// Reports a value that cannot be parsed. `what` names the kind of value, and `wanted`
+    /// describes its form.
     pub(super) fn invalid(&mut self, value: &Spanned<String>, what: &str, wanted: &str) {
         self.report(codes::invalid_value(
             self.span(value.range),
@@ -126,7 +128,8 @@ impl<'a> LowerContext<'a> {
         true
     }
 
-    /// Records the range of a tag that may appear once. Reports a duplicate and returns false for it.
+    /// Records the range of a tag that may appear once. Reports a duplicate and returns false for
+    /// it.
     pub(super) fn declare_tag(
         &mut self,
         spans: &mut ItemSpans,

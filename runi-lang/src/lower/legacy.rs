@@ -103,7 +103,8 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> TagArgs {
     args
 }
 
-/// Reads `herd=` inside `@module`. The fix moves it to a `@herd`; above a step, which has no herd, it removes it.
+/// Reads `herd=` inside `@module`. The fix moves it to a `@herd`; above a step, which has no herd,
+/// it removes it.
 pub(super) fn herd_of_module(
     cx: &mut LowerContext<'_>,
     tag: &TagNode,
@@ -144,7 +145,8 @@ fn address(args: &TagArgs) -> Option<(usize, Spanned<String>)> {
     Some((index, text(&arg.value))).filter(|(_, address)| address.value.contains("://"))
 }
 
-/// Converts `kafka://topic` to the arguments `type=kafka, topic="topic"`, and returns their text too.
+/// Converts `kafka://topic` to the arguments `type=kafka, topic="topic"`, and returns their text
+/// too.
 fn split_address(address: &Spanned<String>) -> Option<(Vec<TagArg>, String)> {
     let (scheme, rest) = address.value.split_once("://")?;
     let key = match scheme {

@@ -1,7 +1,8 @@
 //! Lowers the tree of one file to its model.
 //!
-//! Everything that one file alone decides is checked here: duplicates, unknown tags and arguments, the forms of a `@do`, the widths of
-//! tables. A value that cannot be read is reported and left out of the model, so that no later check sees half of it.
+//! Everything that one file alone decides is checked here: duplicates, unknown tags and arguments,
+//! the forms of a `@do`, the widths of tables. A value that cannot be read is reported and left out
+//! of the model, so that no later check sees half of it.
 
 mod action;
 mod args;
@@ -98,7 +99,8 @@ pub fn parse_type(text: &str) -> Option<DataType> {
     (problems.is_empty() && field == Field::new("f", field.ty.clone())).then_some(field.ty)
 }
 
-/// Lowers a `.dsl` file. `path` is relative to the workspace; the diagnostics include those of the parser.
+/// Lowers a `.dsl` file. `path` is relative to the workspace; the diagnostics include those of the
+/// parser.
 #[must_use]
 pub fn feature(path: &str, parse: &ParsedTree) -> (FeatureFile, Vec<Diagnostic>) {
     let mut cx = LowerContext::new(path, parse);
@@ -190,7 +192,8 @@ fn step_key(step: &StepDef) -> (&str, Option<u32>, Option<&str>) {
     )
 }
 
-/// Lowers a `.contract` file. `path` is relative to the workspace; the diagnostics include those of the parser.
+/// Lowers a `.contract` file. `path` is relative to the workspace; the diagnostics include those of
+/// the parser.
 #[must_use]
 pub fn contracts(path: &str, parse: &ParsedTree) -> (ContractFile, Vec<Diagnostic>) {
     let mut cx = LowerContext::new(path, parse);

@@ -69,7 +69,8 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
                         .last_mut()
                         .filter(|step| step.body.is_empty() && step.args.items.is_empty())
                 {
-                    // It was meant as the body of the step, so the step is not a use of a reusable one.
+                    // It was meant as the body of the step, so the step is not a use of a reusable
+                    // one.
                     step.body.actions.push(DoBlock {
                         title: None,
                         action: StepAction::Broken,
@@ -159,7 +160,11 @@ fn tag_below(
         "retry" => once(cx, tag, &mut scenario.retry, read::retry),
         "timeout" => once(cx, tag, &mut scenario.timeout, read::timeout),
         "resources" if tag.args.named("executors").is_some() => {
-            cx.misplaced(tag, "only a step has executors; write `@resources(executors=…)` directly below the `select` of a step");
+            cx.misplaced(
+                tag,
+                "only a step has executors; write `@resources(executors=…)` \
+                 directly below the `select` of a step",
+            );
         }
         "resources" => once(cx, tag, &mut scenario.resources, read::resources),
         "synthetic" => match &scenario.synthetic {
@@ -196,7 +201,11 @@ fn tag_of_step(cx: &mut LowerContext<'_>, tag: &TagNode, step: &mut StepUse) {
         "release" => step.releases.extend(step::release(cx, tag)),
         "min_group" => once(cx, tag, &mut step.min_group, step::min_group),
         "resources" if tag.args.named("priority").is_some() => {
-            cx.misplaced(tag, "only a whole run has a priority; write `@resources(priority=…)` above the first step");
+            cx.misplaced(
+                tag,
+                "only a whole run has a priority; write `@resources(priority=…)` \
+                 above the first step",
+            );
         }
         "resources" => once(cx, tag, &mut step.resources, read::resources),
         _ => once(cx, tag, &mut step.contract, step::contract_name),
@@ -274,7 +283,8 @@ fn report_lone_backticks(cx: &mut LowerContext<'_>, parts: &[SyntaxToken]) {
     }
 }
 
-/// Splits the check from a line that ends with a colon and a code span. A full stop or a comment may follow.
+/// Splits the check from a line that ends with a colon and a code span. A full stop or a comment
+/// may follow.
 fn split_check(parts: &[SyntaxToken]) -> Option<(&[SyntaxToken], ThenCheck)> {
     let parts = match parts {
         [parts @ .., tail] if ends_line(tail.text()) => parts,

@@ -136,7 +136,8 @@ pub(super) fn sink(cx: &mut LowerContext<'_>, tag: &TagNode, after: usize) -> Si
         );
     }
 
-    // `invalid` is the only value. A misspelled one is reported and then treated like it, so that no leaks are reported for this sink.
+    // `invalid` is the only value. A misspelled one is reported and then treated like it, so that
+    // no leaks are reported for this sink.
     let is_quarantine = args.named("on").is_some();
     if let Some(on) = args.named("on") {
         cx.choice(on, "value for `on`", &["invalid"]);

@@ -8,7 +8,8 @@ use runi_model::diagnostics::cluster as codes;
 use runi_model::scalar::Duration;
 use runi_model::schedule::{CronTimes, OverlapPolicy, Schedule, ScheduleTrigger};
 
-/// The start of 2026. A pattern has no year, so any day would do; the clock must not decide whether a file compiles.
+/// The start of 2026. A pattern has no year, so any day would do; the clock must not decide whether
+/// a file compiles.
 const ANY_DAY: i64 = 1_767_225_600;
 
 pub(super) fn schedule(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Schedule>> {

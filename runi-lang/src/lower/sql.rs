@@ -5,7 +5,8 @@ use crate::ast::{SpannedSql, TitledSql};
 use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::{TextRange, TextSize};
 
-/// The tokens of a body without trivia and SQL comments, and its text. Spaces replace each `#` comment, so that offsets stay valid.
+/// The tokens of a body without trivia and SQL comments, and its text. Spaces replace each `#`
+/// comment, so that offsets stay valid.
 pub(super) struct BodyText {
     pub(super) tokens: Vec<SyntaxToken>,
     text: String,
@@ -73,7 +74,8 @@ pub(super) fn sql(body: &SyntaxNode) -> SpannedSql {
     SpannedSql { text, range }
 }
 
-/// The SQL of a body on one line, without comments. Contracts use it, because their meaning does not depend on layout.
+/// The SQL of a body on one line, without comments. Contracts use it, because their meaning does
+/// not depend on layout.
 pub(super) fn one_line(body: &SyntaxNode) -> String {
     let mut text = String::new();
     let mut gap = false;

@@ -13,7 +13,8 @@ use runi_model::types::{DataType, NAMES, TimeUnit};
 const NESTED: &[&str] = &["list", "struct", "map"];
 const WITH_VALUES: &[&str] = &["decimal", "timestamp", "enum"];
 
-/// Type names of other systems that have an equivalent here. Every value of such a type fits into ours.
+/// Type names of other systems that have an equivalent here. Every value of such a type fits into
+/// ours.
 const SYNONYMS: &[(&str, &str)] = &[
     ("bool", "boolean"),
     ("short", "int16"),

@@ -1,4 +1,5 @@
-//! Follows sensitive fields from the files that they come from to all outputs, also through other scenarios.
+//! Follows sensitive fields from the files that they come from to all outputs, also through other
+//! scenarios.
 
 use crate::check::labels_of;
 use crate::workspace::Workspace;
@@ -42,7 +43,8 @@ pub enum FieldExposure {
     Masked {
         mask: Mask,
     },
-    /// The value itself. It is meant for these roles, or for everybody who may read data of this classification.
+    /// The value itself. It is meant for these roles, or for everybody who may read data of this
+    /// classification.
     Readable {
         roles: Vec<String>,
         classification: Option<Classification>,
@@ -70,7 +72,8 @@ impl FieldExposure {
     }
 }
 
-/// All sensitive fields that scenarios read from outside the workspace, and then those that only outputs have.
+/// All sensitive fields that scenarios read from outside the workspace, and then those that only
+/// outputs have.
 pub(super) fn fields(workspace: &Workspace, pipelines: &[Pipeline]) -> Vec<FieldReport> {
     let written: Vec<String> = pipelines.iter().flat_map(Pipeline::outputs).collect();
     let mut origins: BTreeMap<(String, String), (FieldReport, Vec<FieldFlowStep>)> =

@@ -1,7 +1,8 @@
 //! The privacy report: where sensitive fields go, and the record of processing activities.
 //!
-//! Article 30 of the GDPR (Regulation (EU) 2016/679) asks for this record. Runi knows the categories of data, the recipients, the limits for
-//! erasure and the masks. Only people know the purposes and whose data it is: they are in the table `[privacy]` of `Runi.toml` and of herds.
+//! Article 30 of the GDPR (Regulation (EU) 2016/679) asks for this record. Runi knows the
+//! categories of data, the recipients, the limits for erasure and the masks. Only people know the
+//! purposes and whose data it is: they are in the table `[privacy]` of `Runi.toml` and of herds.
 
 mod activity;
 mod flow;

@@ -53,7 +53,8 @@ pub fn lossless(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> 
     }
 }
 
-/// Lowering does not panic, and every range in its diagnostics is inside the text, on character boundaries.
+/// Lowering does not panic, and every range in its diagnostics is inside the text, on character
+/// boundaries.
 ///
 /// # Errors
 /// Describes the violation.

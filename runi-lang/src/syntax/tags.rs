@@ -29,7 +29,8 @@ pub(crate) enum TagPosition {
     Field,
 }
 
-/// Whether a tag in a scenario is one of a step. A tag that also fits the scenario has to follow the step directly, without a sentence between.
+/// Whether a tag in a scenario is one of a step. A tag that also fits the scenario has to follow
+/// the step directly, without a sentence between.
 pub(crate) fn belongs_to_a_step(name: &str, tag: &super::SyntaxNode, is_below_step: bool) -> bool {
     let fits = |position| positions_of(name).is_some_and(|positions| positions.contains(&position));
     let follows_a_sentence = || {

@@ -1,6 +1,7 @@
 //! Quoted text, comments and docstrings.
 
-/// Removes the quotes and resolves `\"`, `\\` and doubled quotes. Text without quotes stays unchanged.
+/// Removes the quotes and resolves `\"`, `\\` and doubled quotes. Text without quotes stays
+/// unchanged.
 #[must_use]
 pub fn unquote(text: &str) -> String {
     let Some(quote) = text.chars().next().filter(|c| matches!(c, '"' | '\'')) else {

@@ -1,6 +1,7 @@
 //! The check cache: results of earlier checks, so that a new process checks only what changed.
 //!
-//! The file is `.runi/cache/check-v1.bin`, or `check-v1.<env>.bin` for environments other than `dev`.
+//! The file is `.runi/cache/check-v1.bin`, or `check-v1.<env>.bin` for environments other than
+//! `dev`.
 //!
 //! | change | what is checked again |
 //! |---|---|
@@ -10,10 +11,12 @@
 //! | content of a file (size and time are compared first, then the hash) | this file |
 //! | an item that a check looked up in another file | the file that looked it up |
 //!
-//! A cache could come with a cloned repository and hide errors. So it contains a hash over the inode and the creation time of its
-//! directory, which a repository cannot set. A copied or damaged cache is ignored. File systems without creation times have no cache.
+//! A cache could come with a cloned repository and hide errors. So it contains a hash over the
+//! inode and the creation time of its directory, which a repository cannot set. A copied or damaged
+//! cache is ignored. File systems without creation times have no cache.
 //!
-//! The time of a file that changed during a check is not trusted. If the directory cannot be written, checks run without a cache.
+//! The time of a file that changed during a check is not trusted. If the directory cannot be
+//! written, checks run without a cache.
 
 use super::index::ItemDigest;
 use rayon::prelude::*;
@@ -65,7 +68,8 @@ pub fn build_key() -> ItemDigest {
     })
 }
 
-/// Hashes the content, this build and the directory of the cache. `None` if the file system has no creation times.
+/// Hashes the content, this build and the directory of the cache. `None` if the file system has no
+/// creation times.
 fn seal(path: &Path, content: &[u8]) -> Option<blake3::Hash> {
     let metadata = std::fs::symlink_metadata(path.parent()?)
         .ok()
@@ -96,7 +100,8 @@ pub(super) fn digest(hasher: &blake3::Hasher) -> ItemDigest {
     digest
 }
 
-/// Reads a cache: its header and its items. `None` if there is none, or if another build or another directory wrote it.
+/// Reads a cache: its header and its items. `None` if there is none, or if another build or another
+/// directory wrote it.
 pub(super) fn load<H: DeserializeOwned, T: DeserializeOwned + Send>(
     path: &Path,
 ) -> Option<(H, Vec<T>)> {
@@ -113,7 +118,8 @@ pub(super) fn load<H: DeserializeOwned, T: DeserializeOwned + Send>(
             .collect::<Result<_, _>>()?;
         Ok((header, chunks.into_iter().flatten().collect()))
     });
-    // This build has written these bytes. Without the assertion, tests would not notice that the cache is never used.
+    // This build has written these bytes. Without the assertion, tests would not notice that the
+    // cache is never used.
     debug_assert!(
         decoded.is_ok(),
         "a type in the cache omits a field or is untagged, which postcard cannot read"

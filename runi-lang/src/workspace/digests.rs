@@ -1,4 +1,5 @@
-//! Says what the pipelines of each feature are built from, so that a caller can build only those that may have changed.
+//! Says what the pipelines of each feature are built from, so that a caller can build only those
+//! that may have changed.
 
 use super::index::ItemDigest;
 use super::links::DiskLinks;
@@ -8,7 +9,8 @@ use crate::db::LookupDependency;
 use std::collections::BTreeMap;
 
 impl Workspace {
-    /// A digest for each feature file. While it is the same, so are the file's steps and pipelines, apart from positions in other files.
+    /// A digest for each feature file. While it is the same, so are the file's steps and pipelines,
+    /// apart from positions in other files.
     #[must_use]
     pub fn feature_digests(&self) -> BTreeMap<&str, ItemDigest> {
         let (lookup, scenarios): (_, Vec<(&str, &ScenarioFacts)>) =

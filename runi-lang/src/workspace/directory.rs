@@ -44,8 +44,8 @@ pub struct DirectoryFile {
 }
 
 impl WorkspaceDirectory {
-    /// The directory at `path`. The ignore files of its parents apply, up to the root of its repository. Without a repository, parents have
-    /// no rules.
+    /// The directory at `path`. The ignore files of its parents apply, up to the root of its
+    /// repository. Without a repository, parents have no rules.
     ///
     /// # Errors
     /// When there is no such directory.
@@ -161,7 +161,8 @@ pub(super) fn join(directory: &str, name: &str) -> String {
     }
 }
 
-/// The rules in `info/exclude`. `common` is git's directory, which all worktrees of a repository share.
+/// The rules in `info/exclude`. `common` is git's directory, which all worktrees of a repository
+/// share.
 #[must_use]
 pub fn exclude_rules(common: &Path) -> Option<Gitignore> {
     Some(ignored::parse(
@@ -170,11 +171,13 @@ pub fn exclude_rules(common: &Path) -> Option<Gitignore> {
     ))
 }
 
-/// Git's directories of the repository at `top`: its own, and the one that all of its worktrees share. They are usually the same.
+/// Git's directories of the repository at `top`: its own, and the one that all of its worktrees
+/// share. They are usually the same.
 #[must_use]
 pub fn git_directories(top: &Path) -> Option<[PathBuf; 2]> {
     let git = top.join(".git");
-    // A linked worktree has a file with the path of its own directory, which has a file with the path of the common one.
+    // A linked worktree has a file with the path of its own directory, which has a file with the
+    // path of the common one.
     let own = if git.is_dir() {
         git
     } else {

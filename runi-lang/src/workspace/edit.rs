@@ -1,4 +1,5 @@
-//! Checks edited files without looking at the disk or at the other files, so that the time of a key does not grow with the workspace.
+//! Checks edited files without looking at the disk or at the other files, so that the time of a key
+//! does not grow with the workspace.
 
 use super::index::{ExportNamespace, WorkspaceIndex};
 use super::report::SHOWN_PER_FILE;
@@ -27,8 +28,8 @@ impl Workspace {
         &self.index
     }
 
-    /// Gives contracts and features these texts, and checks those among them that this affects. Returns their paths. All other files keep
-    /// their results until the next [`Self::check`].
+    /// Gives contracts and features these texts, and checks those among them that this affects.
+    /// Returns their paths. All other files keep their results until the next [`Self::check`].
     pub(crate) fn edit(
         &mut self,
         texts: &BTreeMap<&str, &Arc<str>>,
@@ -61,7 +62,8 @@ impl Workspace {
         Ok(paths)
     }
 
-    /// Updates the index, and adds those of these files whose checks have looked up something that is different now.
+    /// Updates the index, and adds those of these files whose checks have looked up something that
+    /// is different now.
     fn add_outdated(&mut self, texts: &BTreeMap<&str, &Arc<str>>, paths: &mut Vec<Arc<str>>) {
         if self.index_is_stale {
             self.update_world();
@@ -97,7 +99,8 @@ impl Workspace {
             .collect()
     }
 
-    /// The files that define this contract or step, and those that may use it. A check with errors may have stopped before it looked.
+    /// The files that define this contract or step, and those that may use it. A check with errors
+    /// may have stopped before it looked.
     pub(crate) fn files_with(&self, space: ExportNamespace, name: &str) -> Vec<String> {
         let wanted = if space == ExportNamespace::Step {
             LookupDependency::Steps(name.to_owned())

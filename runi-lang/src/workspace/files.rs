@@ -1,6 +1,7 @@
 //! What files a workspace has, and the trait through which they are read.
 //!
-//! Paths are relative to the root, use `/`, and never leave the root. Listings are sorted, so that results are the same on every machine.
+//! Paths are relative to the root, use `/`, and never leave the root. Listings are sorted, so that
+//! results are the same on every machine.
 
 use super::manifest::{PACKAGES, WorkspaceManifest};
 use crate::syntax::FileKind;
@@ -11,7 +12,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The maximum depth of directories with files of the workspace. Protects against stack exhaustion by a malicious repository.
+/// The maximum depth of directories with files of the workspace. Protects against stack exhaustion
+/// by a malicious repository.
 pub const MAX_DEPTH: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -204,14 +206,14 @@ pub trait FileTree: Send + Sync + std::fmt::Debug {
     /// The sorted names in a directory; empty when it does not exist. `""` is the root.
     fn names(&self, dir: &str) -> Vec<String>;
 
-    /// Whether the tree may lack files that exist where the workspace runs, such as data that is not committed. A file that such a tree
-    /// does not have is unknown rather than missing.
+    /// Whether the tree may lack files that exist where the workspace runs, such as data that is
+    /// not committed. A file that such a tree does not have is unknown rather than missing.
     fn is_partial(&self) -> bool {
         false
     }
 
-    /// Files with a Runi extension outside the directories where such files are read, sorted. They are probably misplaced. Trees
-    /// that contain only the files of the workspace return nothing.
+    /// Files with a Runi extension outside the directories where such files are read, sorted. They
+    /// are probably misplaced. Trees that contain only the files of the workspace return nothing.
     fn misplaced(&self, _scope: &WorkspaceScope) -> Vec<String> {
         Vec::new()
     }
@@ -227,8 +229,8 @@ pub trait FileTree: Send + Sync + std::fmt::Debug {
     }
 }
 
-/// Whether other systems or a terminal would interpret the path differently. Such files are not part of a workspace, neither on disk nor
-/// in a commit, so that both are treated alike.
+/// Whether other systems or a terminal would interpret the path differently. Such files are not
+/// part of a workspace, neither on disk nor in a commit, so that both are treated alike.
 #[must_use]
 pub fn has_unsafe_characters(path: &str) -> bool {
     path.contains('\\') || path.chars().any(char::is_control)

@@ -1,4 +1,5 @@
-//! Applies fixes. The edits of a fix are applied together or not at all, never overlap, and never introduce a new error.
+//! Applies fixes. The edits of a fix are applied together or not at all, never overlap, and never
+//! introduce a new error.
 
 use super::{CheckReport, FileTree, OpenError, Workspace};
 use runi_model::diagnostic::{Applicability, Diagnostic, FileEdit, Fix};
@@ -21,8 +22,8 @@ pub struct AppliedFixes {
     pub unsafe_left: usize,
 }
 
-/// The first applicable fix of each diagnostic, and the number of diagnostics for which there is only a fix that may change the meaning.
-/// With `safe_only`, such fixes are not applied.
+/// The first applicable fix of each diagnostic, and the number of diagnostics for which there is
+/// only a fix that may change the meaning. With `safe_only`, such fixes are not applied.
 fn chosen(diagnostics: &[Diagnostic], safe_only: bool) -> (Vec<&Fix>, usize) {
     let first = |trust: &[Applicability], diagnostic: &'_ Diagnostic| {
         diagnostic
@@ -89,7 +90,8 @@ fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> AppliedFixe
     changes
 }
 
-/// The text of one file after those safe fixes of these diagnostics whose result `is_valid`. `None` if it stays the same.
+/// The text of one file after those safe fixes of these diagnostics whose result `is_valid`. `None`
+/// if it stays the same.
 pub(crate) fn with_safe_fixes(
     diagnostics: &[Diagnostic],
     path: &str,
@@ -108,7 +110,8 @@ pub(crate) fn with_safe_fixes(
     fixed(&trial.taken)
 }
 
-/// Whether two edits exclude each other. Two insertions at the same offset do, because their order is unknown.
+/// Whether two edits exclude each other. Two insertions at the same offset do, because their order
+/// is unknown.
 fn overlap(a: &FileEdit, b: &FileEdit) -> bool {
     a.range.start() == b.range.start()
         || (a.range.start() < b.range.end() && b.range.start() < a.range.end())
@@ -131,8 +134,8 @@ fn rewrite(before: &str, edits: &[&FileEdit]) -> Option<String> {
 }
 
 impl Workspace {
-    /// Applies the fixes of a report and checks the result. A fix that introduces an error of a new kind in a file is left out. Writes
-    /// nothing: the caller writes [`AppliedFixes::files`].
+    /// Applies the fixes of a report and checks the result. A fix that introduces an error of a new
+    /// kind in a file is left out. Writes nothing: the caller writes [`AppliedFixes::files`].
     ///
     /// # Errors
     /// When the workspace cannot be read.
@@ -185,8 +188,8 @@ struct FixSearch<'t> {
 }
 
 impl<'t> FixSearch<'t> {
-    /// Adds the fixes that introduce no error together with those already taken. A set with an error is split in half, so that a single bad
-    /// fix among many costs few checks.
+    /// Adds the fixes that introduce no error together with those already taken. A set with an
+    /// error is split in half, so that a single bad fix among many costs few checks.
     fn add_valid(
         &mut self,
         fixes: &[&'t Fix],
@@ -207,7 +210,8 @@ impl<'t> FixSearch<'t> {
     }
 }
 
-/// Whether no error occurs more often than before. They are counted by file and code, because edits move offsets.
+/// Whether no error occurs more often than before. They are counted by file and code, because edits
+/// move offsets.
 pub(crate) fn has_no_new_errors(before: &[Diagnostic], after: &[Diagnostic]) -> bool {
     let mut counts: BTreeMap<(&str, &str), isize> = BTreeMap::new();
     for (diagnostics, sign) in [(before, 1), (after, -1)] {
@@ -223,7 +227,8 @@ pub(crate) fn has_no_new_errors(before: &[Diagnostic], after: &[Diagnostic]) -> 
     counts.values().all(|count| *count >= 0)
 }
 
-/// A tree with some files replaced. It has no disk root, so that the check does not write to the cache.
+/// A tree with some files replaced. It has no disk root, so that the check does not write to the
+/// cache.
 #[derive(Debug)]
 struct PatchedTree {
     below: Arc<dyn FileTree>,

@@ -1,4 +1,5 @@
-//! `*.herd` files: teams that share the cluster, and their limits. Each TOML file describes one herd.
+//! `*.herd` files: teams that share the cluster, and their limits. Each TOML file describes one
+//! herd.
 
 use super::budget::CostBudget;
 use super::manifest::{is_secret_reference, read_inference, read_keys};
@@ -56,7 +57,8 @@ pub struct HerdQuotas {
     /// In thousandths of a core.
     pub cpu_milli: Option<u64>,
     pub memory_bytes: Option<u64>,
-    /// How many bytes each slice may read from disks per second, and as many that it may write. The others are limits for all slices together.
+    /// How many bytes each slice may read from disks per second, and as many that it may write. The
+    /// others are limits for all slices together.
     pub io_bytes: Option<u64>,
     /// The number of simultaneous slices.
     pub slices: Option<u64>,
@@ -96,7 +98,8 @@ pub enum NetworkPolicy {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct MaskingPolicy {
-    /// The reference of the secret key for `hash` and `tokenise`; `None` means that of the environment.
+    /// The reference of the secret key for `hash` and `tokenise`; `None` means that of the
+    /// environment.
     pub key: Option<String>,
     /// The reference of the secret key for `encrypt`; `None` means that of the environment.
     pub encryption_key: Option<String>,
@@ -238,7 +241,8 @@ fn read_network(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> NetworkPoli
                 reader.wrong(
                     host,
                     "network",
-                    "`true`, `false` or host names or IPv4 addresses with ports, such as `[\"db.example.com:5432\"]`",
+                    "`true`, `false` or host names or IPv4 addresses with ports, such as \
+                     `[\"db.example.com:5432\"]`",
                 );
             }
 

@@ -1,5 +1,5 @@
-//! Which files are ignored, in commits as on disk: hidden ones, and those in `.ignore` and `.gitignore`. The closest directory takes
-//! precedence.
+//! Which files are ignored, in commits as on disk: hidden ones, and those in `.ignore` and
+//! `.gitignore`. The closest directory takes precedence.
 //!
 //! See the [gitignore pattern format](https://git-scm.com/docs/gitignore).
 
@@ -10,7 +10,8 @@ use std::sync::Arc;
 /// The ignore files of a directory. The first one takes precedence.
 pub const FILES: [&str; 2] = [".ignore", ".gitignore"];
 
-/// The maximum size of an ignore file in bytes. Larger ones are skipped, because their patterns would take too much time.
+/// The maximum size of an ignore file in bytes. Larger ones are skipped, because their patterns
+/// would take too much time.
 pub const MAX_BYTES: usize = 1 << 17;
 
 /// The ignore rules of a directory and of its parents.
@@ -19,7 +20,8 @@ pub struct IgnoreRules {
     parent: Option<Arc<IgnoreRules>>,
     /// The patterns in [`FILES`].
     files: [Option<Arc<Gitignore>>; 2],
-    /// `.git/info/exclude`, set only at the repository root. It belongs to no commit, but it affects the working copy.
+    /// `.git/info/exclude`, set only at the repository root. It belongs to no commit, but it
+    /// affects the working copy.
     exclude: Option<Arc<Gitignore>>,
 }
 

@@ -1,4 +1,5 @@
-//! The exported names of a workspace. The index is built from exports alone; summaries are read only when they are needed.
+//! The exported names of a workspace. The index is built from exports alone; summaries are read
+//! only when they are needed.
 
 use super::summary::FileSummary;
 use crate::check::{ContractEntry, StepEntry, StepFlows};
@@ -137,7 +138,8 @@ impl fmt::Debug for LazySummary {
 pub struct ItemRef {
     file: u32,
     export: u32,
-    /// Index among the file's exports of the same space, and in the corresponding list of its summary.
+    /// Index among the file's exports of the same space, and in the corresponding list of its
+    /// summary.
     at: u32,
 }
 
@@ -269,7 +271,8 @@ impl WorkspaceIndex {
         names
     }
 
-    /// The paths of the files with the contract or the steps that a check looked up. Empty for lists of names.
+    /// The paths of the files with the contract or the steps that a check looked up. Empty for
+    /// lists of names.
     #[must_use]
     pub fn exporters(&self, dependency: &LookupDependency) -> Vec<String> {
         let items = match dependency {

@@ -1,4 +1,5 @@
-//! Resolves the symbolic links of a workspace, so that two paths to the same file are recognized. Links outside it are not read.
+//! Resolves the symbolic links of a workspace, so that two paths to the same file are recognized.
+//! Links outside it are not read.
 
 use super::Environment;
 use super::files::FileTree;

@@ -65,7 +65,8 @@ impl LockedPackage {
     }
 }
 
-/// The hash of a package: `blake3:` and 64 hex digits. `files` are the sorted paths in the package, and the BLAKE3 hashes of the contents.
+/// The hash of a package: `blake3:` and 64 hex digits. `files` are the sorted paths in the package,
+/// and the BLAKE3 hashes of the contents.
 pub fn content<'f>(files: impl Iterator<Item = (&'f str, [u8; 32])>) -> String {
     let mut hasher = blake3::Hasher::new();
     for (path, hash) in files {
@@ -135,8 +136,8 @@ impl PackageLock {
     }
 }
 
-/// Compares the lock with the packages of the manifest and with their files. `content` returns the hash of a package's files, and
-/// `None` if there are none.
+/// Compares the lock with the packages of the manifest and with their files. `content` returns the
+/// hash of a package's files, and `None` if there are none.
 pub(super) fn verify(
     lock: &PackageLock,
     manifest: &WorkspaceManifest,
@@ -176,7 +177,8 @@ pub(super) fn verify(
             }
             Some(locked) if Some(&locked.content) != content(name).as_ref() => {
                 let help = format!(
-                    "run `runi update --locked {name}` to restore them; change the package itself, or copy what you need"
+                    "run `runi update --locked {name}` to restore them; change the package \
+                     itself, or copy what you need"
                 );
                 diagnostics.push(problems::stale_lock(
                     span(),

@@ -1,4 +1,5 @@
-//! Finds misplaced files. Without a warning, a feature that is never run would look like one without errors.
+//! Finds misplaced files. Without a warning, a feature that is never run would look like one
+//! without errors.
 
 use super::directory::{WorkspaceDirectory, join};
 use super::files::{FileRole, WorkspaceScope};
@@ -20,8 +21,9 @@ pub(super) fn is_stray(scope: &WorkspaceScope, path: &str) -> bool {
         && !super::files::has_unsafe_characters(path)
 }
 
-/// The misplaced files below a directory, without those in the directories of the workspace, which the listing finds. Skips other
-/// workspaces and hidden and ignored files, and does not follow links.
+/// The misplaced files below a directory, without those in the directories of the workspace, which
+/// the listing finds. Skips other workspaces and hidden and ignored files, and does not follow
+/// links.
 pub(super) fn below(root: &Path, scope: &WorkspaceScope) -> Vec<String> {
     let folders = scope.roots();
     let mut open: Vec<(String, WorkspaceDirectory, usize)> = WorkspaceDirectory::open(root)

@@ -1,8 +1,9 @@
 //! A workspace: its files, manifest, environments, herds, lock and check cache.
 //!
-//! [`Workspace`] finds the files that changed since the last check (in this process, or in an earlier one through the check cache) and
-//! runs the queries of [`crate::db`] for them. It also does what queries must not do: it accesses the disk, and checks the rules that
-//! concern all files at once.
+//! [`Workspace`] finds the files that changed since the last check (in this process, or in an
+//! earlier one through the check cache) and runs the queries of [`crate::db`] for them. It also
+//! does what queries must not do: it accesses the disk, and checks the rules that concern all files
+//! at once.
 
 mod budget;
 mod cache;
@@ -101,7 +102,8 @@ pub struct Workspace {
     environment_name: String,
     /// The values of variables for this process, which replace those of the environment.
     variables: Vec<(String, String)>,
-    /// The time of the check, in seconds since 1970. `None` if it does not matter, as for a comparison.
+    /// The time of the check, in seconds since 1970. `None` if it does not matter, as for a
+    /// comparison.
     now: Option<i64>,
     settings: WorkspaceSettings,
     db: CompilerDatabase,
@@ -150,11 +152,12 @@ impl Default for WorkspaceSettings {
 }
 
 impl Workspace {
-    /// Opens the workspace with the nearest `Runi.toml` in `dir` or its parents. `environment` defaults to `dev`.
+    /// Opens the workspace with the nearest `Runi.toml` in `dir` or its parents. `environment`
+    /// defaults to `dev`.
     ///
     /// # Errors
-    /// When there is no `Runi.toml`, when it cannot be read, or when it does not have the environment. [`Self::check`] reports problems in
-    /// its contents.
+    /// When there is no `Runi.toml`, when it cannot be read, or when it does not have the
+    /// environment. [`Self::check`] reports problems in its contents.
     pub fn open(dir: &Path, environment: Option<&str>) -> Result<Self, OpenError> {
         let root =
             WorkingCopy::find(dir).ok_or_else(|| OpenError::NotAWorkspace(dir.to_path_buf()))?;
@@ -209,7 +212,8 @@ impl Workspace {
         }
     }
 
-    /// Reads each file to find out whether it has changed. Anybody can give a changed file its earlier size and time.
+    /// Reads each file to find out whether it has changed. Anybody can give a changed file its
+    /// earlier size and time.
     #[must_use]
     pub fn comparing_contents(self) -> Self {
         Self {
@@ -273,7 +277,8 @@ impl Workspace {
             .collect()
     }
 
-    /// The facts of each scenario and the path of its file, by path and order. Empty before the first [`Self::check`].
+    /// The facts of each scenario and the path of its file, by path and order. Empty before the
+    /// first [`Self::check`].
     pub fn scenarios(&self) -> impl Iterator<Item = (&str, &ScenarioFacts)> {
         self.files.iter().flat_map(|(path, file)| {
             file.check
@@ -284,7 +289,8 @@ impl Workspace {
         })
     }
 
-    /// The paths of all files that the compiler reads, sorted. Empty before the first [`Self::check`].
+    /// The paths of all files that the compiler reads, sorted. Empty before the first
+    /// [`Self::check`].
     pub fn paths(&self) -> impl Iterator<Item = &str> {
         self.files.keys().map(AsRef::as_ref)
     }
@@ -319,7 +325,8 @@ impl Workspace {
         }
     }
 
-    /// The exact content of a contract or a feature, if a check has read it. Files that the check cache knows are not read.
+    /// The exact content of a contract or a feature, if a check has read it. Files that the check
+    /// cache knows are not read.
     #[must_use]
     pub fn loaded_text(&self, path: &str) -> Option<Arc<str>> {
         let input = self
@@ -336,12 +343,14 @@ impl Workspace {
         self.db.counts()
     }
 
-    /// Checks the workspace: finds changed files on disk, checks those that a change can affect, and returns the problems of all files.
+    /// Checks the workspace: finds changed files on disk, checks those that a change can affect,
+    /// and returns the problems of all files.
     ///
     /// `engine` is called only when a file must be checked, and at most once per workspace.
     ///
     /// # Errors
-    /// When the tree cannot be listed, or the manifest no longer exists. Problems inside files are part of the report.
+    /// When the tree cannot be listed, or the manifest no longer exists. Problems inside files are
+    /// part of the report.
     pub fn check(
         &mut self,
         engine: impl FnOnce() -> Arc<dyn SqlEngine>,
@@ -423,7 +432,8 @@ impl Workspace {
             .map(|(path, _)| Arc::clone(path))
     }
 
-    /// Finds out how the outputs of the reusable steps in these files depend on what they read. Returns whether this changed.
+    /// Finds out how the outputs of the reusable steps in these files depend on what they read.
+    /// Returns whether this changed.
     fn update_flows(&mut self, paths: &[Arc<str>]) -> Result<bool, OpenError> {
         let mut inputs = Vec::new();
         for path in paths {

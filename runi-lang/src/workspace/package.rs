@@ -6,7 +6,8 @@ use super::{OpenError, lock, plugin};
 use crate::syntax::{FileKind, SyntaxKind, decode, parse};
 use std::collections::BTreeMap;
 
-/// The files of a package. Scenarios and herds are left out, because they belong to its own workspace.
+/// The files of a package. Scenarios and herds are left out, because they belong to its own
+/// workspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackageContents {
     pub manifest: WorkspaceManifest,

@@ -22,7 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 impl Workspace {
-    /// The pipelines of the selected scenarios, each after those from which it reads. Without selectors, all scenarios are selected.
+    /// The pipelines of the selected scenarios, each after those from which it reads. Without
+    /// selectors, all scenarios are selected.
     ///
     /// Requires a [`Self::check`] without errors; a scenario with errors has no pipeline.
     ///
@@ -36,8 +37,9 @@ impl Workspace {
         Ok(self.build(engine, &self.select(selectors)?))
     }
 
-    /// The fields of `contract` that may get sensitive values if it reads what a sink holds, by the labels of all scenarios. The sink is
-    /// given by its position in its scenario. `None` if it does not exist.
+    /// The fields of `contract` that may get sensitive values if it reads what a sink holds, by the
+    /// labels of all scenarios. The sink is given by its position in its scenario. `None` if it
+    /// does not exist.
     #[must_use]
     pub fn sensitive_in_output(
         &self,
@@ -110,7 +112,8 @@ impl Workspace {
             };
 
             let mut pipeline = of_file.swap_remove(at);
-            // The sources are the first nodes. Their records also have columns that only the contracts of other sources declare.
+            // The sources are the first nodes. Their records also have columns that only the
+            // contracts of other sources declare.
             for (node, source) in pipeline.nodes.iter_mut().zip(&facts.sources) {
                 let more = sensitive
                     .of(source)
@@ -131,12 +134,14 @@ impl Workspace {
         self.model(path)?.items.feature().cloned()
     }
 
-    /// The model of a file. If no check needed it, it is read without the database, so that the counts of a check do not change.
+    /// The model of a file. If no check needed it, it is read without the database, so that the
+    /// counts of a check do not change.
     pub(crate) fn model(&self, path: &str) -> Option<Arc<LoweredFile>> {
         self.lookup().model(path)
     }
 
-    /// Access to the workspace for building pipelines. Unlike the checks, it can read the bodies of steps.
+    /// Access to the workspace for building pipelines. Unlike the checks, it can read the bodies of
+    /// steps.
     #[must_use]
     pub fn lookup(&self) -> PipelineLookup<'_> {
         PipelineLookup {

@@ -1,4 +1,5 @@
-//! What only people know about the processing of personal data: the table `[privacy]` of `Runi.toml` and of herds.
+//! What only people know about the processing of personal data: the table `[privacy]` of
+//! `Runi.toml` and of herds.
 //!
 //! See the [text of the GDPR](https://eur-lex.europa.eu/eli/reg/2016/679/oj).
 
@@ -6,7 +7,8 @@ use super::toml_reader::TomlReader;
 use serde::{Deserialize, Serialize};
 use toml::de::DeTable;
 
-/// The parts of the record of processing activities (article 30(1) of the GDPR) that no program can know.
+/// The parts of the record of processing activities (article 30(1) of the GDPR) that no program can
+/// know.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct ProcessingDetails {
     /// The name and contact details of the responsible organisation.
@@ -16,7 +18,8 @@ pub struct ProcessingDetails {
     pub purpose: Option<String>,
     /// Whose data it is, such as `customers`.
     pub subjects: Option<Vec<String>>,
-    /// Who gets data beyond the roles of the contracts, such as a parcel service. Empty if nobody does.
+    /// Who gets data beyond the roles of the contracts, such as a parcel service. Empty if nobody
+    /// does.
     pub recipients: Option<Vec<String>>,
     /// Transfers to other countries, and their safeguards; `none` if there are none.
     pub transfers: Option<String>,

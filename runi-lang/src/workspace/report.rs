@@ -130,7 +130,8 @@ impl Workspace {
         report
     }
 
-    /// Removes unknown names that may be those of a contract or field whose name is missing, unless there is a similar name.
+    /// Removes unknown names that may be those of a contract or field whose name is missing, unless
+    /// there is a similar name.
     pub(super) fn drop_follow_up_errors(&self, diagnostics: &mut Vec<Diagnostic>) {
         let paths = |code: &str| -> BTreeSet<String> {
             diagnostics

@@ -27,7 +27,8 @@ pub struct RunnableScenarios {
     pub errors: Vec<Diagnostic>,
     /// Whether every selected scenario has a pipeline, except for drafts.
     pub is_complete: bool,
-    /// The titles of selected scenarios that contain only narration, so that there is nothing to run.
+    /// The titles of selected scenarios that contain only narration, so that there is nothing to
+    /// run.
     pub drafts: Vec<String>,
 }
 
@@ -37,8 +38,8 @@ impl RunnableScenarios {
         self.is_complete && self.errors.is_empty()
     }
 
-    /// The files and secrets that a valid scenario needs and that are missing, one message each. Empty if other errors prevent it from
-    /// running.
+    /// The files and secrets that a valid scenario needs and that are missing, one message each.
+    /// Empty if other errors prevent it from running.
     #[must_use]
     pub fn missing_requirements(&self, pipeline: &Pipeline) -> Vec<String> {
         let errors = self
@@ -56,8 +57,9 @@ fn is_missing(error: &Diagnostic) -> bool {
     [MISSING_PATH.id, MISSING_SECRET.id].contains(&error.code.as_str())
 }
 
-/// Whether the error can leave the contract or the location of a source or a sink unknown. Then nothing tells that this data is sensitive, so another
-/// scenario could read it without its labels (E0504).
+/// Whether the error can leave the contract or the location of a source or a sink unknown. Then
+/// nothing tells that this data is sensitive, so another scenario could read it without its labels
+/// (E0504).
 fn can_hide_labels(error: &Diagnostic) -> bool {
     let of_files = [&UNREADABLE_FILE, &DUPLICATE_CONTRACT];
     let of_tags = [
@@ -83,11 +85,14 @@ enum ErrorScope {
 }
 
 impl Workspace {
-    /// Finds the errors in `report` that prevent the selected scenarios from running. Without selectors, all scenarios are selected.
+    /// Finds the errors in `report` that prevent the selected scenarios from running. Without
+    /// selectors, all scenarios are selected.
     ///
-    /// An error in another team's feature does not stop a valid scenario. Only errors in files that the selection uses count: its features,
-    /// the contracts and steps that they use directly or indirectly, and its herds. With `keep_going`, missing files and secrets do not count
-    /// either, because they stop only the scenarios that need them. An error that can hide which data is sensitive always counts.
+    /// An error in another team's feature does not stop a valid scenario. Only errors in files that
+    /// the selection uses count: its features, the contracts and steps that they use directly or
+    /// indirectly, and its herds. With `keep_going`, missing files and secrets do not count either,
+    /// because they stop only the scenarios that need them. An error that can hide which data is
+    /// sensitive always counts.
     ///
     /// # Errors
     /// When a selector matches nothing, or when the selection has a cycle.
@@ -106,7 +111,8 @@ impl Workspace {
         Ok(self.build_runnable(engine, report, &self.select(selectors)?, scope, keep_going))
     }
 
-    /// As [`Self::runnable`] without selectors and with `keep_going`, but it builds only the pipelines of these files, in the order of the files.
+    /// As [`Self::runnable`] without selectors and with `keep_going`, but it builds only the
+    /// pipelines of these files, in the order of the files.
     #[must_use]
     pub fn runnable_in(
         &self,
@@ -151,7 +157,8 @@ impl Workspace {
             .collect();
         let is_complete = pipelines.len() + drafts.len() == selected.len();
 
-        // If a scenario has no pipeline, all errors are shown, because any of them may be the cause.
+        // If a scenario has no pipeline, all errors are shown, because any of them may be the
+        // cause.
         let used_files =
             (scope == ErrorScope::UsedFiles && is_complete).then(|| self.used_files(&features));
         let has_other_labels = LazyCell::new(|| self.may_have_labels_outside(&features, report));

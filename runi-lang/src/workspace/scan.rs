@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A file that was modified more recently than this may change again without a new timestamp, because file systems have coarse clocks.
+/// A file that was modified more recently than this may change again without a new timestamp,
+/// because file systems have coarse clocks.
 const RACY_NS: u64 = 50_000_000;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -37,7 +38,8 @@ pub(super) struct ScannedFile {
     /// Those of its reusable steps, in their order.
     pub(super) flows: Arc<[IndexedFlows]>,
     pub(super) check: Arc<FileCheck>,
-    /// Digests of what the check looked up in other files, in the order of [`FileCheck::dependencies`].
+    /// Digests of what the check looked up in other files, in the order of
+    /// [`FileCheck::dependencies`].
     pub(super) dependency_digests: Arc<[ItemDigest]>,
     #[serde(skip)]
     pub(super) herd: Option<Box<herd::ParsedHerd>>,
@@ -78,7 +80,8 @@ pub(super) struct ScanResult {
     pub(super) worth_storing: bool,
 }
 
-/// Returns an error for a file with invalid bytes, because every fix of such a file would change them.
+/// Returns an error for a file with invalid bytes, because every fix of such a file would change
+/// them.
 fn decode(path: &str, bytes: &[u8]) -> Result<Arc<str>, Box<Diagnostic>> {
     match syntax::decode(bytes) {
         (text, None) => Ok(Arc::from(text)),
@@ -124,7 +127,8 @@ fn content(tree: &dyn FileTree, entry: &FileEntry, known: Option<[u8; 32]>) -> S
     }
 }
 
-/// The key of the settings and the version of the engine with which the files were checked, and these files.
+/// The key of the settings and the version of the engine with which the files were checked, and
+/// these files.
 type CheckCache = ((ItemDigest, String), Vec<(Arc<str>, ScannedFile)>);
 
 fn load_cache(tree: &dyn FileTree, environment: &str) -> Option<CheckCache> {
@@ -250,7 +254,8 @@ impl Workspace {
         };
         let (mut texts, mut exports_changed) = (Vec::new(), false);
         for (entry, content) in suspects.into_iter().zip(contents) {
-            // Without a time, two contents of one size look the same; blobs of a commit have none and never change.
+            // Without a time, two contents of one size look the same; blobs of a commit have none
+            // and never change.
             let has_time = entry.stat.modified_ns != 0 || self.tree.disk_root().is_none();
             let trusted = has_time
                 && now.is_none_or(|now| entry.stat.modified_ns.saturating_add(RACY_NS) < now);
@@ -394,7 +399,8 @@ impl Workspace {
         changed
     }
 
-    /// The file in the database. Reads its text if no check needed it before. `None` for a file without a text.
+    /// The file in the database. Reads its text if no check needed it before. `None` for a file
+    /// without a text.
     pub(super) fn input(&mut self, path: &Arc<str>) -> Result<Option<FileInput>, OpenError> {
         let Some(file) = self.files.get_mut(path) else {
             return Ok(None);
@@ -413,7 +419,8 @@ impl Workspace {
         Ok(file.input)
     }
 
-    /// Writes the cache while `meanwhile` runs. Errors are ignored, because the cache only saves time.
+    /// Writes the cache while `meanwhile` runs. Errors are ignored, because the cache only saves
+    /// time.
     pub(super) fn store_cache<T>(&self, meanwhile: impl FnOnce() -> T) -> T {
         let Some(root) = self.tree.disk_root() else {
             return meanwhile();

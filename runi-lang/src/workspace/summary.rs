@@ -1,4 +1,5 @@
-//! The part of a file that other files can see: names, signatures and contracts, without bodies and offsets.
+//! The part of a file that other files can see: names, signatures and contracts, without bodies and
+//! offsets.
 //!
 //! An edit that does not change the summary does not re-run the checks of other files.
 

@@ -43,7 +43,8 @@ impl<'p> TomlReader<'p> {
         root.into_inner()
     }
 
-    /// The problems. After a syntax error, the others are dropped, because they probably follow from it.
+    /// The problems. After a syntax error, the others are dropped, because they probably follow
+    /// from it.
     pub(super) fn finish(mut self) -> Vec<Diagnostic> {
         if self.broken {
             self.problems.truncate(1);
@@ -99,7 +100,8 @@ impl<'p> TomlReader<'p> {
         self.as_table(value, key)
     }
 
-    /// As [`Self::table`], for a `[key]` at the top of a file. Reports its keys that are not in `known`.
+    /// As [`Self::table`], for a `[key]` at the top of a file. Reports its keys that are not in
+    /// `known`.
     pub(super) fn section<'t, 'i>(
         &mut self,
         root: &'t DeTable<'i>,
@@ -126,7 +128,8 @@ impl<'p> TomlReader<'p> {
             .map(|text| Spanned::new(value.span(), text))
     }
 
-    /// What `parse` makes of the string under `key`. If it makes nothing of it, reports that the value is not `wanted`.
+    /// What `parse` makes of the string under `key`. If it makes nothing of it, reports that the
+    /// value is not `wanted`.
     pub(super) fn parsed<T>(
         &mut self,
         parent: &DeTable<'_>,
@@ -192,7 +195,8 @@ impl<'p> TomlReader<'p> {
         }
     }
 
-    /// Strings, numbers and booleans by name, each as its text. They are paths or shorter, and many files may repeat them.
+    /// Strings, numbers and booleans by name, each as its text. They are paths or shorter, and many
+    /// files may repeat them.
     pub(super) fn scalars(&mut self, table: &DeTable<'_>) -> BTreeMap<String, String> {
         let mut found = BTreeMap::new();
         for (key, value) in table.iter() {

@@ -1,6 +1,7 @@
 //! Checks the workspace as a whole, and files and secrets that must exist.
 //!
-//! These checks run every time and are not queries, because the disk can change without a change of the workspace's files.
+//! These checks run every time and are not queries, because the disk can change without a change of
+//! the workspace's files.
 
 use super::directory::join;
 use super::files::{FileTree, WorkspaceScope, leaves_workspace};
@@ -77,7 +78,8 @@ impl Workspace {
         for clash in self.index.clashes() {
             let (path, export) = clash.later;
             if path == clash.first.0 && export.item == clash.first.1.item {
-                // Lowering already reported duplicates within one file, because only it knows both ranges.
+                // Lowering already reported duplicates within one file, because only it knows both
+                // ranges.
                 continue;
             }
             let span = DiagnosticSpan::item(path, &*export.item);
@@ -240,8 +242,9 @@ fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic
     }
 }
 
-/// The maximum number of suggestions for missing paths in one check. Each suggestion compares the path with all written paths. If thousands
-/// of files are missing, the data is missing and the paths have no typos.
+/// The maximum number of suggestions for missing paths in one check. Each suggestion compares the
+/// path with all written paths. If thousands of files are missing, the data is missing and the
+/// paths have no typos.
 const SUGGESTIONS: usize = 50;
 
 /// The maximum number of directories in which a check looks for the files of a pattern.
@@ -318,7 +321,8 @@ impl<'w> ExistenceCache<'w> {
             {
                 true
             }
-            // `runi test --update` creates the file. Until then the golden test fails and reports it.
+            // `runi test --update` creates the file. Until then the golden test fails and reports
+            // it.
             RequirementKind::Golden => true,
             RequirementKind::Glob => self.matches(path),
             RequirementKind::NewFiles => {
@@ -344,7 +348,8 @@ impl<'w> ExistenceCache<'w> {
         }
     }
 
-    /// Absolute paths depend on the machine, so only an environment may set them, and never for a test. `..` is never allowed.
+    /// Absolute paths depend on the machine, so only an environment may set them, and never for a
+    /// test. `..` is never allowed.
     fn is_outside(&self, kind: RequirementKind, path: &str) -> bool {
         let is_test = matches!(kind, RequirementKind::GoldenInput | RequirementKind::Golden);
         let bound = || {
@@ -390,7 +395,8 @@ impl<'w> ExistenceCache<'w> {
         written || self.any_match(dir, &glob, depth, &mut { MAX_DIRECTORIES })
     }
 
-    /// Whether a file below `dir` matches. Assumes it if there are more than `left` directories, because links can lead in circles.
+    /// Whether a file below `dir` matches. Assumes it if there are more than `left` directories,
+    /// because links can lead in circles.
     fn any_match(&self, dir: &str, glob: &GlobSet, depth: usize, left: &mut usize) -> bool {
         let Some(fewer) = left.checked_sub(1) else {
             return true;
@@ -427,7 +433,8 @@ impl<'w> ExistenceCache<'w> {
         }
     }
 
-    /// Whether a path leads through a link. Where to is not said, because the link may test which files this machine has.
+    /// Whether a path leads through a link. Where to is not said, because the link may test which
+    /// files this machine has.
     fn is_linked(&self, path: &str) -> bool {
         !leaves_workspace(path)
             && self

@@ -1,4 +1,5 @@
-//! The files of a workspace on disk. Nothing outside it is read, because its author may not be trusted.
+//! The files of a workspace on disk. Nothing outside it is read, because its author may not be
+//! trusted.
 
 use super::directory::{DirectoryFile, DirectoryListing, WorkspaceDirectory, join};
 use super::files::{FileEntry, FileStat, FileTree, MAX_DEPTH, WorkspaceScope, leaves_workspace};
@@ -39,7 +40,8 @@ impl WorkingCopy {
     #[must_use]
     pub fn find(start: &Path) -> Option<PathBuf> {
         let start = std::path::absolute(start).ok()?;
-        // A link or another special file is found too, so that reading it explains why it is rejected.
+        // A link or another special file is found too, so that reading it explains why it is
+        // rejected.
         let has_manifest = |dir: &&Path| {
             dir.join(super::manifest::FILE)
                 .symlink_metadata()
@@ -130,7 +132,8 @@ impl FileTree for WorkingCopy {
 }
 
 impl WorkingCopy {
-    /// The path on disk, if it is in the workspace. Data may be linked, but only to other locations of the workspace.
+    /// The path on disk, if it is in the workspace. Data may be linked, but only to other locations
+    /// of the workspace.
     fn inside(&self, path: &str) -> Option<PathBuf> {
         if let Ok(path) = path_without_links(&self.root, path) {
             return Some(path);

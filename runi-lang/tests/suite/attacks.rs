@@ -798,7 +798,8 @@ fn a_reader_does_not_tell_computed_cells_apart() {
     );
 }
 
-/// One scenario computes `f` from the salary, and another one reads it: what its outputs show apart from the values.
+/// One scenario computes `f` from the salary, and another one reads it: what its outputs show apart
+/// from the values.
 #[test]
 fn outputs_of_a_reader_show_nothing_about_computed_columns() {
     let contracts = format!(

@@ -1,4 +1,5 @@
-//! Ways around the privacy proof through tables that keep rows, their partitions, and files of tests.
+//! Ways around the privacy proof through tables that keep rows, their partitions, and files of
+//! tests.
 
 use crate::support::{check, codes};
 

@@ -3,7 +3,8 @@
 use crate::support::{check, shown, text_at};
 use runi_lang::workspace::CheckReport;
 
-/// Checks a scenario with these lines between its source `c` and its sink. The source has one column, `id`.
+/// Checks a scenario with these lines between its source `c` and its sink. The source has one
+/// column, `id`.
 fn check_lines(lines: &str) -> CheckReport {
     let contract = "Contract: C\n  @version(1.0.0)\n  @owner(x)\n\n  id  int64  @required\n";
     let feature = format!(

@@ -1,4 +1,5 @@
-//! Every way in which a sensitive value could leave a pipeline unmasked, checked with the real engine.
+//! Every way in which a sensitive value could leave a pipeline unmasked, checked with the real
+//! engine.
 
 use crate::support::{assert_errors, engine, errors, shown, text_at};
 use runi_lang::workspace::{CheckReport, Workspace};

@@ -49,8 +49,8 @@ fn pipelines_of_the_fixtures_round_trip() {
     }
 }
 
-/// Contracts are compared by this digest. If the test fails, a field was renamed, moved, or written although it is empty. Restore the order,
-/// and do not write defaults of new fields.
+/// Contracts are compared by this digest. If the test fails, a field was renamed, moved, or written
+/// although it is empty. Restore the order, and do not write defaults of new fields.
 #[test]
 fn the_digest_of_a_contract_never_changes() {
     let text = include_str!("syntax_data/trade.contract");

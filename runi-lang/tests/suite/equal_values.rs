@@ -107,7 +107,8 @@ fn values_that_differ_select_nothing() {
     }
 }
 
-/// Equal values show each other only if one of them is personal or for certain roles. Everybody may know the keys of classified data.
+/// Equal values show each other only if one of them is personal or for certain roles. Everybody may
+/// know the keys of classified data.
 #[test]
 fn a_classified_field_does_not_label_what_is_equal() {
     let join = |sensitivity: &str, contract: &str| {

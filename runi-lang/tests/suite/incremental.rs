@@ -1,4 +1,5 @@
-//! An edit re-runs only the checks that it affects. The tests count queries and do not measure time.
+//! An edit re-runs only the checks that it affects. The tests count queries and do not measure
+//! time.
 
 use crate::support::{contract, copy, engine};
 use runi_lang::workspace::{CheckStats, MemoryTree, Workspace};

@@ -61,7 +61,8 @@ Contract: GuardedRecords
   record  string  @pii(email) @access(support)
 ";
 
-/// One scenario reads people with the contract `from` and writes them with `to`. Another one reads `source` with `contract`, and copies it.
+/// One scenario reads people with the contract `from` and writes them with `to`. Another one reads
+/// `source` with `contract`, and copies it.
 fn files(from: &str, to: &str, sink: &str, source: &str, contract: &str) -> Vec<(String, String)> {
     let features = format!(
         "Feature: F\n\nScenario: Writes\n  @source(type=csv, path=\"data/people.csv\", contract={from}) as people\n  @sink({sink}, contract={to})\n\n\
@@ -94,7 +95,8 @@ fn found(files: &[(String, String)]) -> Vec<Diagnostic> {
     lost_labels(check(&files).1)
 }
 
-/// The labels that are lost if people are written to `sink` and read again from `source` with `contract`.
+/// The labels that are lost if people are written to `sink` and read again from `source` with
+/// `contract`.
 fn lost(sink: &str, source: &str, contract: &str) -> Vec<Diagnostic> {
     found(&files("Person", "Person", sink, source, contract))
 }
@@ -310,7 +312,8 @@ fn columns_that_cannot_be_matched_may_contain_any_value() {
         }
         assert_eq!(lost(sink, source, "Guarded"), [], "{source}");
     }
-    // A column with values of two categories needs one of the labels, and only people who may see both may read it.
+    // A column with values of two categories needs one of the labels, and only people who may see
+    // both may read it.
     let (sink, source) = (
         "type=json, path=\"out/r.jsonl\"",
         "type=csv, path=\"out/r.jsonl\", header=false, delimiter=tab",
@@ -449,7 +452,8 @@ fn sources_that_read_the_same_file_need_the_same_labels() {
         assert_eq!(lost(file, "Person", other, "Open"), [], "{other}");
         assert_eq!(lost(other, "Person", file, "Open"), [], "{other}");
     }
-    // Valid: the second contract leaves the column out, has the same label, or masks only at a sink.
+    // Valid: the second contract leaves the column out, has the same label, or masks only at a
+    // sink.
     for (first, second) in [
         ("Person", "Ids"),
         ("Person", "Turned"),

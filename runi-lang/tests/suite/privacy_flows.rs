@@ -63,7 +63,8 @@ fn codes(files: &[(&str, &str)], manifest: &str) -> (Vec<String>, String) {
     (codes, shown(&report))
 }
 
-/// Checks steps over all sources. A case without a sink writes all columns to one without a contract.
+/// Checks steps over all sources. A case without a sink writes all columns to one without a
+/// contract.
 #[track_caller]
 fn assert_verdicts(cases: &[(&str, Verdict)]) {
     let mut wrong = Vec::new();
@@ -350,7 +351,8 @@ fn rows_that_depend_on_a_value_are_reported_or_refused() {
         ("select id from people order by salary desc", Inferred),
         ("select count(*) as n from people group by salary", Inferred),
         ("select count(distinct salary) as n from people", Inferred),
-        // The labels of a whole dataset do not spread to the keys of others, but its values can be worked out.
+        // The labels of a whole dataset do not spread to the keys of others, but its values can be
+        // worked out.
         (
             "select g.n as x from guesses g join budgets b on g.n = b.amount",
             Inferred,
@@ -426,7 +428,8 @@ fn a_mask_hides_only_certain_forms_of_a_value() {
     }
 }
 
-/// The labels of a reusable step are those of its body, in the file of the scenario and in any other.
+/// The labels of a reusable step are those of its body, in the file of the scenario and in any
+/// other.
 #[test]
 fn a_reusable_step_shows_what_its_body_shows() {
     let check_step = |steps: &str, signature: &str, body: &str| {
@@ -492,7 +495,8 @@ fn a_reusable_step_shows_what_its_body_shows() {
     assert_eq!(found, ["E0501"], "{shown}");
 }
 
-/// What decides in one scenario where there is a value can be counted in the next one, or in the one after that.
+/// What decides in one scenario where there is a value can be counted in the next one, or in the
+/// one after that.
 #[test]
 fn a_count_shows_what_decided_the_nulls_in_another_scenario() {
     let contracts = format!(

@@ -40,7 +40,8 @@ proptest! {
     #[test]
     fn contracts_round_trip(contract in contract()) { round_trips(&contract)?; }
 
-    /// Texts with line ends, zero bytes and quotes: writing returns the same value or an error, never another value.
+    /// Texts with line ends, zero bytes and quotes: writing returns the same value or an error,
+    /// never another value.
     #[test]
     fn unwritable_texts_are_errors(mut contract in contract(), texts in proptest::collection::vec(any::<String>(), 9)) {
         let [name, doc, owner, rule, title, reserved, column, unit, default] = &texts[..] else { unreachable!() };

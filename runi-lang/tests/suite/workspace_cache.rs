@@ -214,7 +214,8 @@ fn files_with_unreliable_times_are_read_again() {
     small(dir.path());
     let feature = dir.path().join("features/a.dsl");
     let text = fs::read_to_string(&feature).unwrap();
-    // Two edits within the resolution of the clock have the same time. So do the files of an archive without times.
+    // Two edits within the resolution of the clock have the same time. So do the files of an
+    // archive without times.
     for time in [
         SystemTime::now() + Duration::from_secs(5),
         SystemTime::UNIX_EPOCH,

@@ -1,4 +1,5 @@
-//! The rules for comparing two versions of a workspace, and the [`CompatibilitySettings`] in `Runi.toml` that change their levels.
+//! The rules for comparing two versions of a workspace, and the [`CompatibilitySettings`] in
+//! `Runi.toml` that change their levels.
 //!
 //! See the [meaning of version bumps in SemVer](https://semver.org/spec/v2.0.0.html).
 
@@ -12,18 +13,20 @@ use std::fmt;
 
 /// The effect of a change on consumers or on producers.
 ///
-/// A change is compatible for consumers if they can read data that follows the new contract. It is compatible for producers if they,
-/// and existing data, satisfy the new contract.
+/// A change is compatible for consumers if they can read data that follows the new contract. It is
+/// compatible for producers if they, and existing data, satisfy the new contract.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CompatibilityVerdict {
     Compatible,
     /// Runi cannot tell whether it breaks anything, so a person has to review it.
     Review,
-    /// Safe only for consumers that promote types, such as Avro and Parquet readers. It breaks all others.
+    /// Safe only for consumers that promote types, such as Avro and Parquet readers. It breaks all
+    /// others.
     Widening,
     Breaking,
-    /// The output of a pipeline, or existing data, no longer satisfies a contract that did not change.
+    /// The output of a pipeline, or existing data, no longer satisfies a contract that did not
+    /// change.
     Drift,
 }
 

@@ -27,7 +27,8 @@ impl CompatibilitySettings {
         self.levels.get(rule.id).copied().unwrap_or(rule.level)
     }
 
-    /// The mode and history that apply to a contract. `declared` is whether the contract has its own `@compatibility`.
+    /// The mode and history that apply to a contract. `declared` is whether the contract has its
+    /// own `@compatibility`.
     #[must_use]
     pub fn compatibility(&self, contract: &Contract, declared: bool) -> Compatibility {
         let own = contract.compatibility.clone();

@@ -40,7 +40,8 @@ impl Classification {
 }
 
 impl Contract {
-    /// The classification of a field, if it is secret: its own, or else that of the contract. The flag is true for its own.
+    /// The classification of a field, if it is secret: its own, or else that of the contract. The
+    /// flag is true for its own.
     #[must_use]
     pub fn secret_level(&self, field: &Field) -> Option<(Classification, bool)> {
         let own = field.sensitivity.classification;
@@ -50,7 +51,8 @@ impl Contract {
         Some((level, own.is_some()))
     }
 
-    /// The names of the fields whose values must not be shown: classified fields, and those with `@pii`, `@access` or `@mask`.
+    /// The names of the fields whose values must not be shown: classified fields, and those with
+    /// `@pii`, `@access` or `@mask`.
     #[must_use]
     pub fn sensitive_fields(&self) -> Vec<String> {
         let is_sensitive = |field: &&Field| {

@@ -1,6 +1,7 @@
 //! `@compatibility`: which changes of a contract are allowed.
 //!
-//! See the [corresponding Schema Registry modes](https://docs.confluent.io/platform/current/schema-registry/fundamentals/schema-evolution.html).
+//! See the [corresponding Schema Registry
+//! modes](https://docs.confluent.io/platform/current/schema-registry/fundamentals/schema-evolution.html).
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -40,7 +41,8 @@ impl CompatibilityMode {
     }
 }
 
-/// The earlier versions with which a change is compared. Written as `last`, `transitive` or `since:TAG`.
+/// The earlier versions with which a change is compared. Written as `last`, `transitive` or
+/// `since:TAG`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CompatibilityHistory {

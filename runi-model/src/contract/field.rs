@@ -97,17 +97,20 @@ pub struct Sensitivity {
 pub enum Mask {
     /// Removes the value. Clears the label.
     Null,
-    /// Replaces the value with a constant: `***` for text, otherwise the type's zero. Clears the label.
+    /// Replaces the value with a constant: `***` for text, otherwise the type's zero. Clears the
+    /// label.
     Redact,
     /// Keyed HMAC-SHA-256 as 64 hex digits. With the same key, equal values give equal results.
     Hash,
     /// Keyed and deterministic, in the form of an identifier (`tok_` and 26 characters).
     Tokenise,
-    /// Authenticated encryption, with another result each time. `runi privacy decrypt` restores the value.
+    /// Authenticated encryption, with another result each time. `runi privacy decrypt` restores the
+    /// value.
     Encrypt,
     /// Replaces all but the last `keep` characters with `*` (`@mask(partial, keep=4)`).
     Partial { keep: u32 },
-    /// Rounds numbers to a multiple of `to`, and dates and timestamps to `year`, `month` or `day` (`@mask(generalise, to=10)`).
+    /// Rounds numbers to a multiple of `to`, and dates and timestamps to `year`, `month` or `day`
+    /// (`@mask(generalise, to=10)`).
     Generalise { to: String },
 }
 

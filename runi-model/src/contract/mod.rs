@@ -104,7 +104,8 @@ impl OnFail {
 /// The policies for differences between the columns of a source and its contract.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DriftPolicy {
-    /// The source does not have a field. `warn` reads it as null; a missing required field always fails.
+    /// The source does not have a field. `warn` reads it as null; a missing required field always
+    /// fails.
     pub missing: OnFail,
     /// The source has a column that is not in the contract. `warn` ignores it.
     pub extra: OnFail,
@@ -153,7 +154,8 @@ pub struct UniqueKey {
     /// Whether this is a `@key`, whose columns are also required, or a `@unique`.
     pub primary: bool,
     pub duplicates: DuplicatePolicy,
-    /// The column that decides which of the valid rows is the first or the last, before their order in the source does.
+    /// The column that decides which of the valid rows is the first or the last, before their order
+    /// in the source does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -197,7 +199,8 @@ pub struct ContractRule {
     pub on_fail: Option<OnFail>,
 }
 
-/// `@references(column, Contract.column)`: each value must occur in the valid rows of the other contract's source.
+/// `@references(column, Contract.column)`: each value must occur in the valid rows of the other
+/// contract's source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignKey {
     pub column: String,
@@ -241,7 +244,8 @@ pub struct AcceptedChange {
     pub by: String,
 }
 
-/// `@release(field, because="…", by="@who", until=date)` below a step: what the step computes from a sensitive field may leave unmasked.
+/// `@release(field, because="…", by="@who", until=date)` below a step: what the step computes from
+/// a sensitive field may leave unmasked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrivacyRelease {
     /// `field` or `Contract.field`.
@@ -282,7 +286,8 @@ impl Contract {
 
     /// A stable hash of the contract: `blake3:` and 64 hex digits.
     ///
-    /// It covers the canonical JSON. Layout, comments and the order of tags do not change it; docstrings and descriptions do.
+    /// It covers the canonical JSON. Layout, comments and the order of tags do not change it;
+    /// docstrings and descriptions do.
     #[must_use]
     pub fn hash(&self) -> String {
         let json = serde_json::to_vec(self).unwrap_or_default();

@@ -1,8 +1,9 @@
 //! Diagnostics as plain values: a code, spans, help and fixes. Nothing here prints.
 //!
-//! A check builds a diagnostic with a function of [`crate::diagnostics`], a query returns it in a list, and the outermost caller resolves
-//! its spans and passes it to a renderer. A span in *another* file names an item instead of an offset ([`SpanTarget::Item`]), so that moving a
-//! line in that file does not re-run the check.
+//! A check builds a diagnostic with a function of [`crate::diagnostics`], a query returns it in a
+//! list, and the outermost caller resolves its spans and passes it to a renderer. A span in
+//! *another* file names an item instead of an offset ([`SpanTarget::Item`]), so that moving a line
+//! in that file does not re-run the check.
 
 pub mod render;
 mod span;
@@ -12,7 +13,8 @@ pub use text_size::{TextRange, TextSize};
 
 use serde::{Deserialize, Serialize};
 
-/// A diagnostic code. Codes are never reused or renumbered. The modules of [`crate::diagnostics`] declare them.
+/// A diagnostic code. Codes are never reused or renumbered. The modules of [`crate::diagnostics`]
+/// declare them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiagnosticCode {
     /// `E` or `W` and four digits.
@@ -191,7 +193,8 @@ impl Diagnostic {
         self
     }
 
-    /// Adds a fix that replaces the text at the primary span. If this span has no range, there is nothing to replace and no fix.
+    /// Adds a fix that replaces the text at the primary span. If this span has no range, there is
+    /// nothing to replace and no fix.
     #[must_use]
     pub fn with_replacement(self, applicability: Applicability, text: impl Into<String>) -> Self {
         let Some(range) = self.span.text_range() else {

@@ -1,4 +1,5 @@
-//! The span of a problem: a range in a file, or a named item whose range is looked up when the problem is shown.
+//! The span of a problem: a range in a file, or a named item whose range is looked up when the
+//! problem is shown.
 
 use serde::{Deserialize, Serialize};
 use text_size::TextRange;

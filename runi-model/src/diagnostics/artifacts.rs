@@ -15,6 +15,7 @@ codes! {
     REGISTRY_FAILED = "E1107", "registry-failed", Error;
     /// A file of an artifact cannot be read or written, for example because the disk is full.
     FILE_FAILED = "E1108", "artifact-file-failed", Error;
-    /// The source of a package gives something that it should not, such as other contents under the same tag.
+    /// The source of a package gives something that it should not, such as other contents under the
+    /// same tag.
     PACKAGE_CHANGED = "E1109", "package-changed", Error;
 }

@@ -21,6 +21,9 @@ pub fn cannot_follow(
     help: impl Into<String>,
 ) -> Diagnostic {
     Diagnostic::new(&CANNOT_FOLLOW, span, message)
-        .with_note("after each batch, a CDC stream's output must have the rows that one run over the whole table would write")
+        .with_note(
+            "after each batch, a CDC stream's output must have the rows that one run over \
+             the whole table would write",
+        )
         .with_help(help)
 }

@@ -20,8 +20,15 @@ codes! {
 
 #[must_use]
 pub fn bad_cron(span: DiagnosticSpan, reason: &str) -> Diagnostic {
-    Diagnostic::new(&BAD_CRON, span, format!("this is not a cron pattern: {reason}"))
-        .with_help("write the minute, the hour, the day of the month, the month and the day of the week, such as `\"30 6 * * MON-FRI\"`")
+    Diagnostic::new(
+        &BAD_CRON,
+        span,
+        format!("this is not a cron pattern: {reason}"),
+    )
+    .with_help(
+        "write the minute, the hour, the day of the month, the month and the day of \
+             the week, such as `\"30 6 * * MON-FRI\"`",
+    )
 }
 
 #[must_use]

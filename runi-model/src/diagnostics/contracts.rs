@@ -1,4 +1,5 @@
-//! Invalid rules, references and masks of contracts, and reusable steps that do not match their signatures.
+//! Invalid rules, references and masks of contracts, and reusable steps that do not match their
+//! signatures.
 
 use super::sinks::missing_column_help;
 use super::suggest::{quoted_list, similar_or};
@@ -57,7 +58,10 @@ pub fn reference_unchecked(
     Diagnostic::new(
         &REFERENCE_UNCHECKED,
         span,
-        format!("`{source}.{column}` refers to `{contract}`, but this scenario has no source with that contract"),
+        format!(
+            "`{source}.{column}` refers to `{contract}`, but this scenario has no source \
+             with that contract"
+        ),
     )
     .with_label("this reference is not checked")
     .with_secondary(rule, "reference declared here")
@@ -161,28 +165,47 @@ pub fn bad_mask(
     ty: &DataType,
     why: &str,
 ) -> Diagnostic {
-    Diagnostic::new(&BAD_MASK, span, format!("`@mask({mask})` cannot be used on `{field}`, which has type `{ty}`"))
-        .with_label(why.to_owned())
-        .with_help(
-            "use `@mask(redact)`, which works on every type; `hash`, `tokenise`, `encrypt` and `partial` need a `string`, and `generalise` needs a \
-             step that is coarser than the type, such as `to=10` for numbers or `to=month` for dates",
-        )
+    Diagnostic::new(
+        &BAD_MASK,
+        span,
+        format!("`@mask({mask})` cannot be used on `{field}`, which has type `{ty}`"),
+    )
+    .with_label(why.to_owned())
+    .with_help(
+        "use `@mask(redact)`, which works on every type; `hash`, `tokenise`, `encrypt` and \
+             `partial` need a `string`, and `generalise` needs a step that is coarser than the \
+             type, such as `to=10` for numbers or `to=month` for dates",
+    )
 }
 
 /// `path` is the cycle, such as `a → b → a`.
 #[must_use]
 pub fn reference_cycle(span: DiagnosticSpan, path: &str) -> Diagnostic {
-    Diagnostic::new(&REFERENCE_CYCLE, span, format!("the sources refer to each other in a cycle: {path}"))
-        .with_label("part of the cycle")
-        .with_help("remove one of the `@references`: a source can be checked only after the sources that it refers to")
+    Diagnostic::new(
+        &REFERENCE_CYCLE,
+        span,
+        format!("the sources refer to each other in a cycle: {path}"),
+    )
+    .with_label("part of the cycle")
+    .with_help(
+        "remove one of the `@references`: a source can be checked only after the \
+             sources that it refers to",
+    )
 }
 
 /// `column` is neither a parameter nor listed in `gives`.
 #[must_use]
 pub fn step_writes(span: DiagnosticSpan, column: &str) -> Diagnostic {
-    Diagnostic::new(&STEP_WRITES, span, format!("the step changes `{column}`, which its signature does not declare"))
-        .with_label("neither a parameter nor listed in `gives`")
-        .with_help(format!("add `gives {column} type` to the signature, or make it a parameter: `{column}: column<type>`"))
+    Diagnostic::new(
+        &STEP_WRITES,
+        span,
+        format!("the step changes `{column}`, which its signature does not declare"),
+    )
+    .with_label("neither a parameter nor listed in `gives`")
+    .with_help(format!(
+        "add `gives {column} type` to the signature, or make it a parameter: \
+             `{column}: column<type>`"
+    ))
 }
 
 /// `column` is the name of a parameter, written without its `$`.
@@ -211,10 +234,19 @@ pub fn step_gives(
 /// `name` is a column parameter, without its `$`.
 #[must_use]
 pub fn step_nulls(span: DiagnosticSpan, name: &str) -> Diagnostic {
-    Diagnostic::new(&STEP_NULLS, span, format!("this may turn a value of `${name}` into null"))
-        .with_label("may be null")
-        .with_note("scenarios rely on the signature: if a column has no nulls before the step, it must have none after the step")
-        .with_help(format!("write `coalesce(…, ${name})`, or add `@then ${name} is not null`"))
+    Diagnostic::new(
+        &STEP_NULLS,
+        span,
+        format!("this may turn a value of `${name}` into null"),
+    )
+    .with_label("may be null")
+    .with_note(
+        "scenarios rely on the signature: if a column has no nulls before the step, \
+             it must have none after the step",
+    )
+    .with_help(format!(
+        "write `coalesce(…, ${name})`, or add `@then ${name} is not null`"
+    ))
 }
 
 #[must_use]

@@ -1,4 +1,5 @@
-//! Errors about the files of goldens. Only a test reads them, so `runi check` reports none of these.
+//! Errors about the files of goldens. Only a test reads them, so `runi check` reports none of
+//! these.
 
 codes! {
     MISSING = "E1401", "golden-missing", Error;

@@ -14,7 +14,8 @@ codes! {
     OLD_VERSION_BROKEN = "W0924", "old-version-broken", Warning;
     /// A feature does not compile, so it is unknown whether a change affects it.
     NOT_FOLLOWED = "W0925", "not-followed", Warning;
-    /// Another workspace of the repository could not be read completely, so some affected scenarios may be missing.
+    /// Another workspace of the repository could not be read completely, so some affected scenarios
+    /// may be missing.
     WORKSPACE_NOT_FOLLOWED = "W0927", "workspace-not-followed", Warning;
 }
 
@@ -67,8 +68,15 @@ pub fn old_version_broken(
     message: &str,
 ) -> Diagnostic {
     let span = line.map_or(String::new(), |line| format!(" on line {line}"));
-    Diagnostic::new(&OLD_VERSION_BROKEN, DiagnosticSpan::file(path), format!("the old version has an error{span}: {message} ({code})"))
-        .with_help("declarations with errors are not compared; to compare them, choose a base without errors in this file")
+    Diagnostic::new(
+        &OLD_VERSION_BROKEN,
+        DiagnosticSpan::file(path),
+        format!("the old version has an error{span}: {message} ({code})"),
+    )
+    .with_help(
+        "declarations with errors are not compared; to compare them, choose a base \
+             without errors in this file",
+    )
 }
 
 /// `version` is the side that does not compile, such as `in the old version`.
@@ -82,13 +90,17 @@ pub fn not_followed(path: &str, version: &str, why: &str) -> Diagnostic {
     .with_help("run `runi check` to see all problems in the working copy")
 }
 
-/// `span` is the path of the workspace's `Runi.toml` or of the file that causes the problem; `version` is as in [`not_followed`].
+/// `span` is the path of the workspace's `Runi.toml` or of the file that causes the problem;
+/// `version` is as in [`not_followed`].
 #[must_use]
 pub fn workspace_not_followed(span: &str, name: &str, version: &str, why: &str) -> Diagnostic {
     Diagnostic::new(
         &WORKSPACE_NOT_FOLLOWED,
         DiagnosticSpan::file(span),
-        format!("{version}, the workspace `{name}` of this repository could not be read completely: {why}"),
+        format!(
+            "{version}, the workspace `{name}` of this repository could not be read \
+             completely: {why}"
+        ),
     )
     .with_help("run `runi check` in its directory to see all problems in the working copy")
 }
@@ -97,16 +109,25 @@ pub fn workspace_not_followed(span: &str, name: &str, version: &str, why: &str) 
 #[must_use]
 pub fn search_incomplete(version: &str) -> Diagnostic {
     let message = format!(
-        "{version}, some directories of the repository could not be searched, so workspaces in them are not checked"
+        "{version}, some directories of the repository could not be searched, so workspaces in \
+         them are not checked"
     );
-    Diagnostic::new(&WORKSPACE_NOT_FOLLOWED, DiagnosticSpan::file(MANIFEST), message)
-        .with_help("check the permissions; directories that are nested too deeply or contain too many files are skipped, too")
+    Diagnostic::new(
+        &WORKSPACE_NOT_FOLLOWED,
+        DiagnosticSpan::file(MANIFEST),
+        message,
+    )
+    .with_help(
+        "check the permissions; directories that are nested too deeply or contain too \
+             many files are skipped, too",
+    )
 }
 
 #[must_use]
 pub fn too_many_workspaces(version: &str, limit: usize) -> Diagnostic {
     let message = format!(
-        "{version}, the change may affect more than {limit} other workspaces, and only the first {limit} are checked"
+        "{version}, the change may affect more than {limit} other workspaces, and only the first \
+         {limit} are checked"
     );
     Diagnostic::new(
         &WORKSPACE_NOT_FOLLOWED,

@@ -24,7 +24,8 @@ pub fn foreign_part(span: DiagnosticSpan, message: impl Into<String>) -> Diagnos
     Diagnostic::new(&FOREIGN_UNREADABLE, span, message)
 }
 
-/// `what` is the kind of value, such as `classification`; `known` are all valid values, or empty when there are too many to list.
+/// `what` is the kind of value, such as `classification`; `known` are all valid values, or empty
+/// when there are too many to list.
 #[must_use]
 pub fn foreign_value(
     span: DiagnosticSpan,
@@ -46,7 +47,8 @@ pub fn foreign_value(
     }
 }
 
-/// A problem that the contract parser found in a tag, moved to the location of the tag in the source file.
+/// A problem that the contract parser found in a tag, moved to the location of the tag in the
+/// source file.
 #[must_use]
 pub fn foreign_tag(span: DiagnosticSpan, problem: &Diagnostic) -> Diagnostic {
     let mut diagnostic = Diagnostic::new(&FOREIGN_VALUE, span, problem.message.clone());
@@ -77,7 +79,10 @@ pub fn foreign_type(span: DiagnosticSpan, name: &str, known: &[&str]) -> Diagnos
 pub fn endless_type(span: DiagnosticSpan, name: &str, path: &[String]) -> Diagnostic {
     Diagnostic::new(&ENDLESS_TYPE, span, format!("`{name}` contains itself"))
         .with_label(format!("through `{}`", path.join(".")))
-        .with_help("skip this field (`json:\"-\"` in Go, `#[runi(skip)]` in Rust), or give it a type that is not recursive")
+        .with_help(
+            "skip this field (`json:\"-\"` in Go, `#[runi(skip)]` in Rust), or give it a \
+             type that is not recursive",
+        )
 }
 
 /// `at` is the part of the contract, `why` a clause without a full stop.

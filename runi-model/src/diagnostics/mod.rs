@@ -1,7 +1,8 @@
-//! All diagnostics, one file per group. Each file has a table of codes and the functions that build the diagnostics.
+//! All diagnostics, one file per group. Each file has a table of codes and the functions that build
+//! the diagnostics.
 //!
-//! To add one, add a line with the next free number to the table of its group, a function that builds it, and the page
-//! `docs/errors/<code>.md`. `runi explain` and SARIF use the tables.
+//! To add one, add a line with the next free number to the table of its group, a function that
+//! builds it, and the page `docs/errors/<code>.md`. `runi explain` and SARIF use the tables.
 
 /// Declares the codes of a group, with their pages in `docs/errors/`, and the list `ALL`.
 macro_rules! codes {

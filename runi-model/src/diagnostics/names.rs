@@ -55,7 +55,8 @@ pub fn unknown_contract(span: DiagnosticSpan, name: &str, known: &[String]) -> D
     )
 }
 
-/// `view` is the source or step that was named, or empty for the current rows; `known` are its columns.
+/// `view` is the source or step that was named, or empty for the current rows; `known` are its
+/// columns.
 #[must_use]
 pub fn unknown_column(
     span: DiagnosticSpan,
@@ -146,7 +147,10 @@ pub fn unknown_step(
 pub fn step_without_domain(span: DiagnosticSpan, name: &str, path: &str) -> Diagnostic {
     Diagnostic::new(&UNKNOWN_STEP, span, format!("unknown step `{name}`"))
         .with_label("not defined in this file or in this domain")
-        .with_help(format!("`{path}` defines it without a domain: add `@module(domain=…)` above it there, and the same `domain=…` here"))
+        .with_help(format!(
+            "`{path}` defines it without a domain: add `@module(domain=…)` above \
+             it there, and the same `domain=…` here"
+        ))
 }
 
 /// Each candidate names the step and its file, such as `Name@1 in features/a.dsl`.
@@ -298,7 +302,8 @@ pub fn unknown_sql_parameter(span: DiagnosticSpan, name: &str) -> Diagnostic {
         // `${name}` is the form for paths.
         "" => "write `$name` for the value of a variable; `${name}` is for paths".to_owned(),
         _ => format!(
-            "in a scenario, add `{name} = …` under `[vars]` in `Runi.toml`; in a reusable step, add a parameter"
+            "in a scenario, add `{name} = …` under `[vars]` in `Runi.toml`; in a reusable step, \
+             add a parameter"
         ),
     };
     Diagnostic::new(
@@ -365,7 +370,8 @@ pub fn connector_not_available(
     )
     .with_label("not supported by this build")
     .with_help(format!(
-        "add `[env.{environment}.{kind}.{name}]` with `type = \"csv\"` and `path = \"…\"` to `Runi.toml`, or choose another environment with `--env`"
+        "add `[env.{environment}.{kind}.{name}]` with `type = \"csv\"` and `path = \"…\"` to \
+         `Runi.toml`, or choose another environment with `--env`"
     ))
 }
 
@@ -496,7 +502,8 @@ pub fn unknown_alert_target(
     known: &[String],
 ) -> Diagnostic {
     let help = format!(
-        "add `{name} = \"alerts/{name}.jsonl\"` under `[env.{environment}.alerts]` in `Runi.toml`, or write a path or an `https://` URL"
+        "add `{name} = \"alerts/{name}.jsonl\"` under `[env.{environment}.alerts]` in \
+         `Runi.toml`, or write a path or an `https://` URL"
     );
     Diagnostic::new(
         &UNKNOWN_ALERT_TARGET,

@@ -27,7 +27,8 @@ codes! {
     BAD_MIN_GROUP = "E0509", "bad-min-group", Error;
     /// A scenario masks values that another one has already masked.
     MASKED_AGAIN = "W0510", "masked-again", Warning;
-    /// A scenario reads its own output, and would mask its values again or compare them with others.
+    /// A scenario reads its own output, and would mask its values again or compare them with
+    /// others.
     PREVIOUS_IS_MASKED = "E0511", "previous-is-masked", Error;
 }
 
@@ -80,16 +81,19 @@ pub fn sensitive_leak(span: DiagnosticSpan, leak: PrivacyLeak<'_>) -> Diagnostic
         ),
         MaskProblem::ShowsValues(mask) => (
             format!(
-                "`@mask({mask})` does not hide the `{label}` data in `{column}`, which is computed from it"
+                "`@mask({mask})` does not hide the `{label}` data in `{column}`, which is \
+                 computed from it"
             ),
             hidden_by(mask).to_owned(),
         ),
         MaskProblem::Comparable(mask, open) => (
             format!(
-                "`@mask({mask})` does not hide the `{label}` data in `{column}`, which also has values of `{open}`"
+                "`@mask({mask})` does not hide the `{label}` data in `{column}`, which also has \
+                 values of `{open}`"
             ),
             format!(
-                "whoever knows a value of `{open}` can compare it with the others; label `{open}` too, or write it to another column"
+                "whoever knows a value of `{open}` can compare it with the others; label \
+                 `{open}` too, or write it to another column"
             ),
         ),
     };
@@ -102,18 +106,30 @@ pub fn sensitive_leak(span: DiagnosticSpan, leak: PrivacyLeak<'_>) -> Diagnostic
         diagnostic = diagnostic.with_secondary(span, what);
     }
     if is_result {
-        diagnostic = diagnostic.with_note("if this result identifies nobody, allow it with `@release(…)` below the step that computes it");
+        diagnostic = diagnostic.with_note(
+            "if this result identifies nobody, allow it with \
+             `@release(…)` below the step that computes it",
+        );
     }
 
     match leak.contract {
         Some((_, field)) if !matches!(leak.mask, MaskProblem::Missing) => diagnostic
             .with_secondary(field, "written to this field")
-            .with_help(format!("use `@mask({})`, or drop the column before the sink", leak.fix)),
+            .with_help(format!(
+                "use `@mask({})`, or drop the column before the sink",
+                leak.fix
+            )),
         Some((contract, field)) => diagnostic
             .with_secondary(field, "written to this field")
-            .with_help(format!("add a mask to `{contract}.{column}`, such as `@mask({})`, or drop the column before the sink", leak.fix)),
-        None => diagnostic
-            .with_help("add `contract=Name` to the sink, with a contract that masks this field, or drop the column before the sink"),
+            .with_help(format!(
+                "add a mask to `{contract}.{column}`, such as `@mask({})`, or \
+                 drop the column before the sink",
+                leak.fix
+            )),
+        None => diagnostic.with_help(
+            "add `contract=Name` to the sink, with a contract that masks this field, \
+                 or drop the column before the sink",
+        ),
     }
 }
 
@@ -121,22 +137,25 @@ pub fn sensitive_leak(span: DiagnosticSpan, leak: PrivacyLeak<'_>) -> Diagnostic
 fn hidden_by(mask: &str) -> &'static str {
     match mask {
         "partial" => {
-            "`partial` hides only a field that is unchanged, trimmed, without punctuation, or in upper or lower case"
+            "`partial` hides only a field that is unchanged, trimmed, without punctuation, or in \
+             upper or lower case"
         }
         "encrypt" => {
-            "`encrypt` hides only a field that is unchanged, cast, trimmed, or in upper or lower case, and computed numbers"
+            "`encrypt` hides only a field that is unchanged, cast, trimmed, or in upper or lower \
+             case, and computed numbers"
         }
         "generalise" => {
             "`generalise` hides only a field that is unchanged, cast or truncated, and its average"
         }
         _ => {
-            "only a field that is unchanged, cast, trimmed, without punctuation, in upper or lower case, or joined with other text can be hashed"
+            "only a field that is unchanged, cast, trimmed, without punctuation, in upper or \
+             lower case, or joined with other text can be hashed"
         }
     }
 }
 
-/// `column` of a sink shows where `field` has a value. `writer` is the sink of another scenario that writes the field so that a sensitive value
-/// decides this.
+/// `column` of a sink shows where `field` has a value. `writer` is the sink of another scenario
+/// that writes the field so that a sensitive value decides this.
 #[must_use]
 pub fn presence_leak(
     span: DiagnosticSpan,
@@ -144,13 +163,27 @@ pub fn presence_leak(
     field: &str,
     writer: DiagnosticSpan,
 ) -> Diagnostic {
-    Diagnostic::new(&SENSITIVE_LEAK, span, format!("`{column}` shows where `{field}` has a value, which depends on sensitive data"))
-        .with_label("the sink's contract does not give the column the same labels")
-        .with_secondary(writer, "a sensitive value decides here which cells are null")
-        .with_help(format!("write `{column}` to a field with the labels of `{field}`, or drop the column before the sink"))
+    Diagnostic::new(
+        &SENSITIVE_LEAK,
+        span,
+        format!(
+            "`{column}` shows where `{field}` has a value, \
+         which depends on sensitive data"
+        ),
+    )
+    .with_label("the sink's contract does not give the column the same labels")
+    .with_secondary(
+        writer,
+        "a sensitive value decides here which cells are null",
+    )
+    .with_help(format!(
+        "write `{column}` to a field with the labels of `{field}`, or drop \
+             the column before the sink"
+    ))
 }
 
-/// `mask` does not hide the values in `column`, because the scenario with the sink `writer` has computed them.
+/// `mask` does not hide the values in `column`, because the scenario with the sink `writer` has
+/// computed them.
 #[must_use]
 pub fn computed_elsewhere(
     span: DiagnosticSpan,
@@ -161,14 +194,18 @@ pub fn computed_elsewhere(
     Diagnostic::new(
         &SENSITIVE_LEAK,
         span,
-        format!("`@mask({mask})` does not hide the sensitive data in `{column}`, which another scenario has computed"),
+        format!(
+            "`@mask({mask})` does not hide the sensitive data in `{column}`, which another \
+             scenario has computed"
+        ),
     )
     .with_label(hidden_by(mask))
     .with_secondary(writer, "written here in another form")
     .with_help("use `@mask(redact)`, or mask the field before it is computed")
 }
 
-/// `what` names the condition, such as ``a sink's `when` ``. `fields` decide the rows of `outputs`, which do not contain them.
+/// `what` names the condition, such as ``a sink's `when` ``. `fields` decide the rows of `outputs`,
+/// which do not contain them.
 #[must_use]
 pub fn rows_chosen_by_sensitive(
     span: DiagnosticSpan,
@@ -177,15 +214,24 @@ pub fn rows_chosen_by_sensitive(
     outputs: &[String],
 ) -> Diagnostic {
     let (fields, outputs) = (quoted_list(fields), quoted_list(outputs));
-    Diagnostic::new(&ROWS_CHOSEN_BY_SENSITIVE, span, format!("{what} selects rows by sensitive data: {fields}"))
-        .with_label("may reveal sensitive values")
-        .with_note(format!("readers of {outputs} may work out {fields} from which rows there are, how many, and in which order"))
-        .with_help(format!(
-            "select the rows by other columns, write {fields} only where its readers may see it, or add `@release(…)` below the step"
-        ))
+    Diagnostic::new(
+        &ROWS_CHOSEN_BY_SENSITIVE,
+        span,
+        format!("{what} selects rows by sensitive data: {fields}"),
+    )
+    .with_label("may reveal sensitive values")
+    .with_note(format!(
+        "readers of {outputs} may work out {fields} from which rows there \
+             are, how many, and in which order"
+    ))
+    .with_help(format!(
+        "select the rows by other columns, write {fields} only where its readers may see it, \
+             or add `@release(…)` below the step"
+    ))
 }
 
-/// What becomes of a diagnostic where nothing may be inferred from rows: [`ROWS_CHOSEN_BY_SENSITIVE`] is an error like any other leak.
+/// What becomes of a diagnostic where nothing may be inferred from rows:
+/// [`ROWS_CHOSEN_BY_SENSITIVE`] is an error like any other leak.
 #[must_use]
 pub fn without_inference(diagnostic: Diagnostic) -> Diagnostic {
     if diagnostic.code != ROWS_CHOSEN_BY_SENSITIVE.id {
@@ -198,7 +244,8 @@ pub fn without_inference(diagnostic: Diagnostic) -> Diagnostic {
     }
 }
 
-/// `kept` are the columns of the step with unchanged values of `field`, and `known` the sensitive fields that its output shows.
+/// `kept` are the columns of the step with unchanged values of `field`, and `known` the sensitive
+/// fields that its output shows.
 #[must_use]
 pub fn release_without_effect(
     span: DiagnosticSpan,
@@ -214,8 +261,14 @@ pub fn release_without_effect(
     );
     if !kept.is_empty() {
         return found
-            .with_label(format!("{} of `{step}` still has the values of `{field}`", quoted_list(kept)))
-            .with_help("a release covers only what the step itself computes; to write the values, use a mask or `@access(…)`");
+            .with_label(format!(
+                "{} of `{step}` still has the values of `{field}`",
+                quoted_list(kept)
+            ))
+            .with_help(
+                "a release covers only what the step itself computes; to write the \
+                 values, use a mask or `@access(…)`",
+            );
     }
 
     let found = found.with_label(format!(
@@ -252,9 +305,16 @@ pub fn release_ended(
     until: Date,
 ) -> Diagnostic {
     let PrivacyRelease { field, by, .. } = release;
-    Diagnostic::new(&RELEASE_ENDED, span, format!("the release of `{field}` at `{view}` ended on {until}"))
-        .with_label(format!("`{by}` is responsible for it"))
-        .with_help(format!("ask `{by}` whether it still applies, and change `until=`; or remove `{field}` from the output"))
+    Diagnostic::new(
+        &RELEASE_ENDED,
+        span,
+        format!("the release of `{field}` at `{view}` ended on {until}"),
+    )
+    .with_label(format!("`{by}` is responsible for it"))
+    .with_help(format!(
+        "ask `{by}` whether it still applies, and change `until=`; or remove \
+             `{field}` from the output"
+    ))
 }
 
 /// `until` is the last day.
@@ -280,9 +340,16 @@ pub fn release_ends_soon(
 /// `why` is a main clause.
 #[must_use]
 pub fn bad_min_group(span: DiagnosticSpan, why: &str) -> Diagnostic {
-    Diagnostic::new(&BAD_MIN_GROUP, span, format!("the members of the groups cannot be counted: {why}"))
-        .with_label("needs a `select` with groups")
-        .with_help("put it below the step with the `group by`, and name a column that this `select` reads, such as `of=id`")
+    Diagnostic::new(
+        &BAD_MIN_GROUP,
+        span,
+        format!("the members of the groups cannot be counted: {why}"),
+    )
+    .with_label("needs a `select` with groups")
+    .with_help(
+        "put it below the step with the `group by`, and name a column that this \
+             `select` reads, such as `of=id`",
+    )
 }
 
 /// `field` of a source has the mask `mask` already, because `writer` has written it.
@@ -316,20 +383,41 @@ pub fn previous_is_masked(span: DiagnosticSpan, view: &str, fields: &[&str]) -> 
         quoted_list(&names),
         if fields.len() == 1 { "is" } else { "are" },
     );
-    Diagnostic::new(&PREVIOUS_IS_MASKED, span, format!("{names} {are} already masked, but used like the values of other sources"))
-        .with_label("each run would mask these values again, and they equal no other value")
-        .with_help(format!("do not use {names}; to keep earlier rows, write to a table with `mode=append` or `mode=merge`"))
+    Diagnostic::new(
+        &PREVIOUS_IS_MASKED,
+        span,
+        format!(
+            "{names} {are} already masked, but used like the \
+         values of other sources"
+        ),
+    )
+    .with_label("each run would mask these values again, and they equal no other value")
+    .with_help(format!(
+        "do not use {names}; to keep earlier rows, write to a table with \
+             `mode=append` or `mode=merge`"
+    ))
 }
 
 /// The golden records real data of `sink`, whose `columns` depend on sensitive fields.
 #[must_use]
 pub fn golden_leak(span: DiagnosticSpan, sink: &str, columns: &[String]) -> Diagnostic {
-    Diagnostic::new(&GOLDEN_LEAK, span, format!("the golden of `{sink}` would contain sensitive data: {}", quoted_list(columns)))
-        .with_label("records real rows in the repository, where others can read them")
-        .with_help("add `input=\"golden/….csv\"` with a file of made-up rows, or hide the column with `@mask(null)`")
+    Diagnostic::new(
+        &GOLDEN_LEAK,
+        span,
+        format!(
+            "the golden of `{sink}` would contain sensitive data: {}",
+            quoted_list(columns)
+        ),
+    )
+    .with_label("records real rows in the repository, where others can read them")
+    .with_help(
+        "add `input=\"golden/….csv\"` with a file of made-up rows, or hide the column \
+             with `@mask(null)`",
+    )
 }
 
-/// `wanted` is the mask that the policy of `herd` requires for `category`; `declared` is the span of the field.
+/// `wanted` is the mask that the policy of `herd` requires for `category`; `declared` is the span
+/// of the field.
 #[must_use]
 pub fn weaker_than_policy(
     span: DiagnosticSpan,
@@ -343,15 +431,21 @@ pub fn weaker_than_policy(
     Diagnostic::new(
         &WEAKER_THAN_POLICY,
         span,
-        format!("`{field}` has `@mask({mask})`, but the herd `{herd}` requires `{wanted}` for `@pii({category})`"),
+        format!(
+            "`{field}` has `@mask({mask})`, but the herd `{herd}` requires `{wanted}` for \
+             `@pii({category})`"
+        ),
     )
     .with_label("violates the masking policy of the herd")
     .with_secondary(declared, "masked here")
-    .with_help(format!("use `@mask({wanted})`, `@mask(redact)` or `@mask(null)`"))
+    .with_help(format!(
+        "use `@mask({wanted})`, `@mask(redact)` or `@mask(null)`"
+    ))
 }
 
-/// `field` has `label`, and is read as `other` without it. `written` is true when a sink writes `field`, false when another source reads
-/// it; `spans` are that sink or source, and the field `other`.
+/// `field` has `label`, and is read as `other` without it. `written` is true when a sink writes
+/// `field`, false when another source reads it; `spans` are that sink or source, and the field
+/// `other`.
 #[must_use]
 pub fn label_lost(
     span: DiagnosticSpan,
@@ -408,9 +502,13 @@ pub fn unmatched_category(
     similar: &str,
 ) -> Diagnostic {
     let message = format!(
-        "the masking policy of the herd `{herd}` covers `{similar}`, but `{column}` is `@pii({category})`"
+        "the masking policy of the herd `{herd}` covers `{similar}`, but `{column}` is \
+         `@pii({category})`"
     );
     Diagnostic::new(&UNKNOWN_TO_HERDS, span, message)
         .with_label(format!("the policy requires no mask for `{category}`"))
-        .with_help(format!("rename `{similar}` to `{category}` in the herd's policy, or write `@pii({similar})` in the contract"))
+        .with_help(format!(
+            "rename `{similar}` to `{category}` in the herd's policy, or write \
+             `@pii({similar})` in the contract"
+        ))
 }

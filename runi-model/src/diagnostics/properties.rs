@@ -1,4 +1,5 @@
-//! What `runi test --properties` finds. Only synthetic rows show these, so `runi check` reports none of them.
+//! What `runi test --properties` finds. Only synthetic rows show these, so `runi check` reports
+//! none of them.
 
 codes! {
     /// An expression cannot be evaluated for valid rows, or a `select` fails on them.

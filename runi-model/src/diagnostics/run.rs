@@ -23,7 +23,8 @@ codes! {
     UNFINISHED_PUBLISH = "E0812", "unfinished-publish", Error;
     /// A file was changed while it was read.
     SOURCE_CHANGED = "E0813", "source-changed", Error;
-    /// The journal of an interrupted publish would write to a location that this workspace may not write to.
+    /// The journal of an interrupted publish would write to a location that this workspace may not
+    /// write to.
     UNTRUSTED_JOURNAL = "E0814", "untrusted-journal", Error;
     /// A run could not publish all of its outputs. The next run completes this.
     INCOMPLETE_PUBLISH = "E0815", "incomplete-publish", Error;

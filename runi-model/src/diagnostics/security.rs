@@ -37,9 +37,15 @@ pub fn vulnerable(
         format!(": {summary}")
     };
     let help = match fixed.as_slice() {
-        [] => "there is no fixed version; if it does not matter here, say so in an OpenVEX file, and use `--vex`".to_owned(),
+        [] => "there is no fixed version; if it does not matter here, say so in an OpenVEX file, \
+             and use `--vex`"
+            .to_owned(),
         versions => {
-            format!("use a version of Runi with `{name}` {}; or say in an OpenVEX file why it does not matter", versions.join(" or "))
+            format!(
+                "use a version of Runi with `{name}` {}; or say in an OpenVEX file why it \
+                 does not matter",
+                versions.join(" or ")
+            )
         }
     };
 
@@ -75,7 +81,8 @@ pub fn plain_secret(span: DiagnosticSpan, what: &str) -> Diagnostic {
     Diagnostic::new(&PLAIN_SECRET, span, format!("this looks like {what}"))
         .with_label("everyone who can read the artifact can read this")
         .with_help(
-            "replace the secret where it is used, because it is in the history of the repository; then name its source in `Runi.toml`",
+            "replace the secret where it is used, because it is in the history of the \
+             repository; then name its source in `Runi.toml`",
         )
 }
 
@@ -86,7 +93,8 @@ pub fn licence_not_allowed(licence: &str, components: &[String]) -> Diagnostic {
     let (message, help) = if licence.is_empty() {
         (
             format!(
-                "`[policy]` allows only some licences, and the licence of {components} is not known"
+                "`[policy]` allows only some licences, and the licence of {components} is not \
+                 known"
             ),
             "ask its owner to set `license` under `[workspace]`, or use something else",
         )
@@ -119,11 +127,14 @@ pub fn moving_package(span: DiagnosticSpan, name: &str, reference: &str) -> Diag
 pub fn unsigned_package(name: &str, is_artifact: bool) -> Diagnostic {
     let help = if is_artifact {
         format!(
-            "trust the key of its publisher with `runi artifact keys trust NAME PUBLIC_KEY --signs packages`, then run `runi update {name}`"
+            "trust the key of its publisher with \
+             `runi artifact keys trust NAME PUBLIC_KEY --signs packages`, then run \
+             `runi update {name}`"
         )
     } else {
         format!(
-            "its publisher can sign it with `runi publish`; then use `runi add {name} --artifact REFERENCE`"
+            "its publisher can sign it with `runi publish`; then use \
+             `runi add {name} --artifact REFERENCE`"
         )
     };
     Diagnostic::new(

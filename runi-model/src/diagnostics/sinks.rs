@@ -145,9 +145,20 @@ pub fn overwritten_rows(span: DiagnosticSpan, path: &str) -> Diagnostic {
 /// `by` are the columns by which a sink finds the rows to replace.
 #[must_use]
 pub fn shared_by_intervals(span: DiagnosticSpan, unit: &str, by: &[String]) -> Diagnostic {
-    Diagnostic::new(&PARTIAL_ROWS, span, format!("each {unit} would replace the rows of other {unit}s with the same {}", quoted_list(by)))
-        .with_label(format!("no column of `by=` or `partition=` has the {unit}"))
-        .with_help("write `mode=append`; or, if each run has all of these rows, write `partial-rows = \"allow\"` under `[lints]`")
+    Diagnostic::new(
+        &PARTIAL_ROWS,
+        span,
+        format!(
+            "each {unit} would replace the rows of other \
+         {unit}s with the same {}",
+            quoted_list(by)
+        ),
+    )
+    .with_label(format!("no column of `by=` or `partition=` has the {unit}"))
+    .with_help(
+        "write `mode=append`; or, if each run has all of these rows, write \
+             `partial-rows = \"allow\"` under `[lints]`",
+    )
 }
 
 /// `aggregate` is a column that is computed over many rows.
@@ -162,7 +173,8 @@ pub fn partial_rows(span: DiagnosticSpan, source: &str, aggregate: Option<&str>)
         ),
         None => (
             "a late file would replace the earlier rows with the same values in `by=`".to_owned(),
-            "write `mode=append` or `mode=merge`; or, if each file has all of these rows, write `partial-rows = \"allow\"` under `[lints]`",
+            "write `mode=append` or `mode=merge`; or, if each file has all of these rows, write \
+             `partial-rows = \"allow\"` under `[lints]`",
         ),
     };
     Diagnostic::new(&PARTIAL_ROWS, span, message)
@@ -230,12 +242,17 @@ pub fn sink_nullable(
     declared: DiagnosticSpan,
 ) -> Diagnostic {
     let name = readable_name(column);
-    Diagnostic::new(&SINK_NULLABLE, span, format!("`{column}` may be null, but `{contract}` requires it"))
-        .with_label(format!("`{column}` may be null here"))
-        .with_secondary(declared, "required here")
-        .with_help(format!(
-            "add `@then {name} is not null` to a step above that has no `@when`, or end a `Then` line with ``: `{name} is not null` ``"
-        ))
+    Diagnostic::new(
+        &SINK_NULLABLE,
+        span,
+        format!("`{column}` may be null, but `{contract}` requires it"),
+    )
+    .with_label(format!("`{column}` may be null here"))
+    .with_secondary(declared, "required here")
+    .with_help(format!(
+        "add `@then {name} is not null` to a step above that has no `@when`, or end a `Then` \
+             line with ``: `{name} is not null` ``"
+    ))
 }
 
 #[must_use]
@@ -251,8 +268,10 @@ pub fn switch_without_otherwise(span: DiagnosticSpan, step: &str) -> Diagnostic 
 
 #[must_use]
 pub fn otherwise_without_switch(span: DiagnosticSpan, message: impl Into<String>) -> Diagnostic {
-    Diagnostic::new(&OTHERWISE_WITHOUT_SWITCH, span, message)
-        .with_help("use `otherwise` once per step, next to a sink with `when`: it gets the rows that match no `when`")
+    Diagnostic::new(&OTHERWISE_WITHOUT_SWITCH, span, message).with_help(
+        "use `otherwise` once per step, next to a sink with `when`: it gets the rows \
+             that match no `when`",
+    )
 }
 
 /// `first` is the other sink, or the source if `reads`.
@@ -274,7 +293,8 @@ pub fn same_target(
         .with_help("use another path for this sink")
 }
 
-/// An alert that would be appended to data. `first` is the source or sink, and `reads` whether it is a source.
+/// An alert that would be appended to data. `first` is the source or sink, and `reads` whether it
+/// is a source.
 #[must_use]
 pub fn alert_into_data(
     span: DiagnosticSpan,

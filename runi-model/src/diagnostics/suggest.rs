@@ -2,9 +2,11 @@
 
 use crate::diagnostic::{Applicability, Diagnostic};
 
-/// Suggests the most similar known name, with a fix. `otherwise` is the help when no known name is similar.
+/// Suggests the most similar known name, with a fix. `otherwise` is the help when no known name is
+/// similar.
 ///
-/// The fix is safe only if exactly one known name differs in case alone. Any other similar name may mean something else.
+/// The fix is safe only if exactly one known name differs in case alone. Any other similar name may
+/// mean something else.
 pub(super) fn suggest_name(
     diagnostic: Diagnostic,
     name: &str,
@@ -30,8 +32,9 @@ pub(super) fn suggest_name(
     )
 }
 
-/// Whether it is safe to replace `word`, which has no meaning, by a known word: only if it is the same word with a single typo. Two typos can
-/// turn a word into its opposite (`keep_last` and `keep_first`), and one in a number or in a short word can too.
+/// Whether it is safe to replace `word`, which has no meaning, by a known word: only if it is the
+/// same word with a single typo. Two typos can turn a word into its opposite (`keep_last` and
+/// `keep_first`), and one in a number or in a short word can too.
 pub(super) fn replacement(word: &str, known: &str) -> Applicability {
     let digits = |text: &str| -> String { text.chars().filter(char::is_ascii_digit).collect() };
     let (word, known) = (word.to_lowercase(), known.to_lowercase());
@@ -56,7 +59,8 @@ pub(super) fn did_you_mean(
         .with_replacement(applicability, text)
 }
 
-/// A help that suggests the most similar known name, without a fix. It is `otherwise` when no known name is similar.
+/// A help that suggests the most similar known name, without a fix. It is `otherwise` when no known
+/// name is similar.
 pub(super) fn similar_or<'k, S: AsRef<str> + ?Sized + 'k>(
     name: &str,
     known: impl IntoIterator<Item = &'k S>,
@@ -92,8 +96,8 @@ pub(super) fn alternatives(words: &[&str]) -> String {
     }
 }
 
-/// The number of edits that a typo may need: one for every three characters. Words of one or two characters get none, because almost any
-/// other short word is one edit away.
+/// The number of edits that a typo may need: one for every three characters. Words of one or two
+/// characters get none, because almost any other short word is one edit away.
 fn max_edits(word: &str) -> usize {
     word.chars().count() / 3
 }
@@ -116,8 +120,8 @@ pub fn nearest_word<'k>(word: &str, known: impl IntoIterator<Item = &'k str>) ->
     best.filter(|_| !tied).map(|(_, candidate)| candidate)
 }
 
-/// Known names that are similar to `name`, the most similar first: those that differ in case alone, or by at most one edit for every three
-/// characters.
+/// Known names that are similar to `name`, the most similar first: those that differ in case alone,
+/// or by at most one edit for every three characters.
 #[must_use]
 pub fn similar_names<'k, S: AsRef<str> + ?Sized + 'k>(
     name: &str,

@@ -343,7 +343,8 @@ pub fn unknown_argument(
     }
 }
 
-/// `what` is the kind of value, such as `policy`; `known` are all valid values, `similar` is the most similar one.
+/// `what` is the kind of value, such as `policy`; `known` are all valid values, `similar` is the
+/// most similar one.
 #[must_use]
 pub fn unknown_value(
     span: DiagnosticSpan,
@@ -390,7 +391,8 @@ pub fn duplicate(span: DiagnosticSpan, what: &str, first: DiagnosticSpan) -> Dia
         .with_help("remove one of them")
 }
 
-/// The position is the type's name; `fix` is the suggested type, the range that it replaces, and whether it has exactly the same values.
+/// The position is the type's name; `fix` is the suggested type, the range that it replaces, and
+/// whether it has exactly the same values.
 #[must_use]
 pub fn unknown_type(
     span: DiagnosticSpan,
@@ -400,10 +402,20 @@ pub fn unknown_type(
     let diagnostic = Diagnostic::new(&UNKNOWN_TYPE, span, format!("unknown type `{name}`"));
     match fix {
         Some((range, text, is_synonym)) => {
-            let applicability = if is_synonym { Applicability::Safe } else { replacement(name, &text) };
-            diagnostic.with_help(format!("did you mean `{text}`?")).with_fix(applicability, format!("write `{text}`"), range, text)
+            let applicability = if is_synonym {
+                Applicability::Safe
+            } else {
+                replacement(name, &text)
+            };
+            diagnostic
+                .with_help(format!("did you mean `{text}`?"))
+                .with_fix(applicability, format!("write `{text}`"), range, text)
         }
-        None => diagnostic.with_help("the types are boolean, int8 … int64, uint8 … uint64, float32, float64, decimal(p, s), string, binary, date, time, timestamp, enum(…), list<…>, struct<…>, map<…>"),
+        None => diagnostic.with_help(
+            "the types are boolean, int8 … int64, uint8 … uint64, \
+             float32, float64, decimal(p, s), string, binary, date, time, timestamp, enum(…), \
+             list<…>, struct<…>, map<…>",
+        ),
     }
 }
 
@@ -511,7 +523,10 @@ pub fn incomplete_example(span: DiagnosticSpan, what: &str, help: &str) -> Diagn
 pub fn missing_body(span: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(&MISSING_BODY, span, "an expression is missing")
         .with_label("expected here")
-        .with_help("write it after the tag: a condition such as `price > 0`, or for a `@do` an action such as `price = price * 2`")
+        .with_help(
+            "write it after the tag: a condition such as `price > 0`, or for a `@do` an \
+             action such as `price = price * 2`",
+        )
 }
 
 /// The position is the word with its colon; `keyword` is the correct one, without a colon.
@@ -557,7 +572,8 @@ pub fn legacy_spelling(
         .with_fix(Applicability::Safe, format!("write `{new}`"), range, new)
 }
 
-const CHECK_HELP: &str = "write a check in backticks after a colon, at the end of the line: ``Then no order is free: `amount > 0` ``";
+const CHECK_HELP: &str = "write a check in backticks after a colon, at the end of the line: \
+     ``Then no order is free: `amount > 0` ``";
 
 #[must_use]
 pub fn lone_backtick(span: DiagnosticSpan) -> Diagnostic {

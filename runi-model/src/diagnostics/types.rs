@@ -37,7 +37,8 @@ codes! {
 /// `message` comes from the engine's parser.
 #[must_use]
 pub fn sql_syntax(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Diagnostic {
-    let default_help = "write an SQL expression, with text in single quotes and names without quotes or in double quotes";
+    let default_help = "write an SQL expression, with text in single quotes and names without \
+         quotes or in double quotes";
     Diagnostic::new(&SQL_SYNTAX, span, message)
         .with_label("syntax error")
         .with_help(help.unwrap_or(default_help))
@@ -46,18 +47,27 @@ pub fn sql_syntax(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Di
 /// `columns` may be null.
 #[must_use]
 pub fn null_passes(span: DiagnosticSpan, columns: &[String]) -> Diagnostic {
-    Diagnostic::new(&NULL_PASSES, span, format!("rows pass this check when {} is null", quoted_list(columns)))
-        .with_label("null counts as passed")
-        .with_help(format!(
-            "begin the condition with `{} is not null and`, or add a `@when` that selects only rows with a value",
-            columns.first().map(|column| readable_name(column)).unwrap_or_default()
-        ))
+    Diagnostic::new(
+        &NULL_PASSES,
+        span,
+        format!("rows pass this check when {} is null", quoted_list(columns)),
+    )
+    .with_label("null counts as passed")
+    .with_help(format!(
+        "begin the condition with `{} is not null and`, or add a `@when` that selects only \
+             rows with a value",
+        columns
+            .first()
+            .map(|column| readable_name(column))
+            .unwrap_or_default()
+    ))
 }
 
 /// `message` comes from the engine's planner.
 #[must_use]
 pub fn type_mismatch(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Diagnostic {
-    let default_help = "convert one side with `cast(… as type)`, or with `try_cast` to get null when the conversion fails";
+    let default_help = "convert one side with `cast(… as type)`, or with `try_cast` to get null \
+         when the conversion fails";
     Diagnostic::new(&TYPE_MISMATCH, span, message)
         .with_label("incompatible types")
         .with_help(help.unwrap_or(default_help))
@@ -77,7 +87,8 @@ pub fn not_boolean(span: DiagnosticSpan, what: &str, ty: &DataType) -> Diagnosti
 
 #[must_use]
 pub fn sql_not_allowed(span: DiagnosticSpan, message: &str, help: Option<&str>) -> Diagnostic {
-    let default_help = "move it to a step whose `@do` is a `select`: subqueries, aggregates and window functions are allowed only there";
+    let default_help = "move it to a step whose `@do` is a `select`: subqueries, aggregates and \
+         window functions are allowed only there";
     Diagnostic::new(&SQL_NOT_ALLOWED, span, message)
         .with_label("not allowed here")
         .with_help(help.unwrap_or(default_help))
@@ -128,7 +139,8 @@ pub fn guarded_type_change(
     guard: DiagnosticSpan,
 ) -> Diagnostic {
     let message = format!(
-        "`{column}` changes from `{old}` to `{new}`, which affects all rows, so the step cannot have a `@when`"
+        "`{column}` changes from `{old}` to `{new}`, which affects all rows, so the step cannot \
+         have a `@when`"
     );
     Diagnostic::new(&GUARDED_TYPE_CHANGE, span, message)
         .with_label("applies to every row")
@@ -174,13 +186,18 @@ pub fn column_passed_twice(
     column: &str,
     first: DiagnosticSpan,
 ) -> Diagnostic {
-    Diagnostic::new(&COLUMN_PASSED_TWICE, span, format!("`{column}` is passed to the step twice"))
-        .with_label("passed again here")
-        .with_secondary(first, "first passed here")
-        .with_help(format!(
-            "the step may change both parameters: copy the column in a step above, `@do copy = {}`, and pass the copy",
-            readable_name(column)
-        ))
+    Diagnostic::new(
+        &COLUMN_PASSED_TWICE,
+        span,
+        format!("`{column}` is passed to the step twice"),
+    )
+    .with_label("passed again here")
+    .with_secondary(first, "first passed here")
+    .with_help(format!(
+        "the step may change both parameters: copy the column in a step above, \
+             `@do copy = {}`, and pass the copy",
+        readable_name(column)
+    ))
 }
 
 #[must_use]
@@ -197,7 +214,10 @@ pub fn bad_window(
 pub fn clock_in_stream(span: DiagnosticSpan, source: &str) -> Diagnostic {
     Diagnostic::new(&CLOCK_IN_STREAM, span, "`now()` cannot be used in a stream")
         .with_label("reads the clock")
-        .with_note(format!("`{source}` is unbounded, so the scenario runs as a stream, and a replay would give different results"))
+        .with_note(format!(
+            "`{source}` is unbounded, so the scenario runs as a stream, and a \
+             replay would give different results"
+        ))
         .with_help("use the column with the event's own time, or the `window_end` of its window")
 }
 

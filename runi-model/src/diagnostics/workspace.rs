@@ -128,10 +128,15 @@ pub fn duplicate_step(span: DiagnosticSpan, name: &str, first: DiagnosticSpan) -
 pub fn missing_path(span: DiagnosticSpan, path: &str, similar: Option<&str>) -> Diagnostic {
     let problem = Diagnostic::new(&MISSING_PATH, span, format!("there is no file `{path}`"));
     match similar {
-        Some(similar) => problem.with_label(format!("did you mean `{similar}`?")).with_help(format!("write `{similar}`")),
+        Some(similar) => problem
+            .with_label(format!("did you mean `{similar}`?"))
+            .with_help(format!("write `{similar}`")),
         None => problem
             .with_label("no such file, and no scenario writes it")
-            .with_help("create the file, correct the path, or set another path under `[env.NAME.sources]` in `Runi.toml`"),
+            .with_help(
+                "create the file, correct the path, or set another path under \
+                 `[env.NAME.sources]` in `Runi.toml`",
+            ),
     }
 }
 
@@ -152,14 +157,27 @@ pub fn linked_path(span: DiagnosticSpan, path: &str) -> Diagnostic {
 pub fn empty_glob(span: DiagnosticSpan, path: &str) -> Diagnostic {
     Diagnostic::new(&MISSING_PATH, span, format!("no file matches `{path}`"))
         .with_label("this pattern matches nothing")
-        .with_help("add a file, correct the pattern, or set another path under `[env.NAME.sources]` in `Runi.toml`")
+        .with_help(
+            "add a file, correct the pattern, or set another path under \
+             `[env.NAME.sources]` in `Runi.toml`",
+        )
 }
 
 #[must_use]
 pub fn missing_secret(span: DiagnosticSpan, reference: &str, environment: &str) -> Diagnostic {
-    Diagnostic::new(&MISSING_SECRET, span, format!("the secret `{reference}` is not configured in the environment `{environment}`"))
-        .with_label("needs this secret")
-        .with_help(format!("add `\"{reference}\" = {{ env = \"VARIABLE\" }}` under `[env.{environment}.secrets]` in `Runi.toml`"))
+    Diagnostic::new(
+        &MISSING_SECRET,
+        span,
+        format!(
+            "the secret `{reference}` is not configured in the \
+         environment `{environment}`"
+        ),
+    )
+    .with_label("needs this secret")
+    .with_help(format!(
+        "add `\"{reference}\" = {{ env = \"VARIABLE\" }}` under \
+             `[env.{environment}.secrets]` in `Runi.toml`"
+    ))
 }
 
 /// `reason` is a short phrase, such as `permission denied`.
@@ -198,7 +216,8 @@ pub fn unused_rebind(
     }
 }
 
-/// `names` are the scenarios of the cycle, in order; `others` are the spans and names of all but the first.
+/// `names` are the scenarios of the cycle, in order; `others` are the spans and names of all but
+/// the first.
 #[must_use]
 pub fn scenario_cycle(
     span: DiagnosticSpan,
@@ -261,9 +280,16 @@ pub fn path_reserved(span: DiagnosticSpan, path: &str) -> Diagnostic {
 /// A source that reads a path of Runi's own state.
 #[must_use]
 pub fn state_is_no_source(span: DiagnosticSpan, path: &str) -> Diagnostic {
-    Diagnostic::new(&PATH_OUTSIDE, span, format!("the path `{path}` is reserved for the workspace itself"))
-        .with_label("data cannot be read from here")
-        .with_help("write the rows with a `@sink`, such as one with `on=invalid` for quarantined rows, and read its file")
+    Diagnostic::new(
+        &PATH_OUTSIDE,
+        span,
+        format!("the path `{path}` is reserved for the workspace itself"),
+    )
+    .with_label("data cannot be read from here")
+    .with_help(
+        "write the rows with a `@sink`, such as one with `on=invalid` for quarantined \
+             rows, and read its file",
+    )
 }
 
 /// `reason` is a clause.
@@ -306,10 +332,14 @@ pub fn literal_secret(span: DiagnosticSpan, key: &str) -> Diagnostic {
 pub fn password_in_url(span: DiagnosticSpan) -> Diagnostic {
     Diagnostic::new(&LITERAL_SECRET, span, "`url` must not contain the password")
         .with_label("everyone who can read the repository can read this")
-        .with_help("remove it from the address, and add `password = \"secret://…\"`, whose source `[env.NAME.secrets]` names")
+        .with_help(
+            "remove it from the address, and add `password = \"secret://…\"`, whose \
+             source `[env.NAME.secrets]` names",
+        )
 }
 
-/// `folders` are the directories from which files of this kind are read; `correct_extension` is set if the file has a wrong one.
+/// `folders` are the directories from which files of this kind are read; `correct_extension` is set
+/// if the file has a wrong one.
 #[must_use]
 pub fn misplaced_file(
     path: &str,
@@ -327,9 +357,12 @@ pub fn misplaced_file(
         format!("`{path}` is not read"),
     );
     match correct_extension {
-        Some(extension) => problem.with_help(format!("rename it to `*.{extension}`, and move it to {folders}")),
+        Some(extension) => problem.with_help(format!(
+            "rename it to `*.{extension}`, and move it to {folders}"
+        )),
         None => problem.with_help(format!(
-            "move it to {folders}, or add its directory to `[paths]` in `Runi.toml`; to ignore it, add `{path}` to `exclude` there"
+            "move it to {folders}, or add its directory to `[paths]` in `Runi.toml`; to ignore \
+             it, add `{path}` to `exclude` there"
         )),
     }
 }

@@ -1,7 +1,8 @@
 //! The database systems that the compiler knows, and the addresses of their tables.
 //!
-//! The path of a table is that of its database, followed by its name: `mysql://host/shop/orders` or `data/shop.db/orders`. So the rules for
-//! paths also hold for a database file, and each of its tables is a dataset of its own.
+//! The path of a table is that of its database, followed by its name: `mysql://host/shop/orders` or
+//! `data/shop.db/orders`. So the rules for paths also hold for a database file, and each of its
+//! tables is a dataset of its own.
 
 use super::{DataLocation, NonFiniteFloats, SnowflakeUrl, StorageFormat, TableName};
 use serde::{Deserialize, Serialize};
@@ -134,7 +135,8 @@ impl DatabaseSystem {
     #[must_use]
     pub fn table(self, text: &str) -> Option<TableName> {
         if self == Self::Snowflake {
-            // All spellings have to be the same dataset. The names of Runi's temporary tables end with a number.
+            // All spellings have to be the same dataset. The names of Runi's temporary tables end
+            // with a number.
             return TableName::parse(&text.to_ascii_lowercase())
                 .filter(|table| !table.name.starts_with("runi_"));
         }
@@ -166,8 +168,8 @@ impl DatabaseSystem {
         on_server(url).map(|(system, _)| system)
     }
 
-    /// The canonical address of a database, without the user and the options. `None` if `url` is not
-    /// a valid URL for this system.
+    /// The canonical address of a database, without the user and the options. `None` if `url` is
+    /// not a valid URL for this system.
     fn address(self, url: &str) -> Option<String> {
         let (schemes, default_port, options) = match self.spec().endpoint {
             SystemEndpoint::File => return None,
@@ -206,7 +208,8 @@ pub(super) fn on_server(url: &str) -> Option<(DatabaseSystem, String)> {
         .find_map(|system| Some((*system, system.address(url)?)))
 }
 
-/// The address of a database with `user@server/name`. It has no user, and no port if this is the default one.
+/// The address of a database with `user@server/name`. It has no user, and no port if this is the
+/// default one.
 pub(super) fn server_address(scheme: &str, text: &str, default_port: &str) -> Option<String> {
     let (server, name) = text
         .split_once('/')

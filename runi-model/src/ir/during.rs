@@ -25,7 +25,8 @@ impl DataLocation {
 }
 
 impl Pipeline {
-    /// The pipeline for one hour, day or month: its paths and its SQL have the values of `start` and `end`.
+    /// The pipeline for one hour, day or month: its paths and its SQL have the values of `start`
+    /// and `end`.
     #[must_use]
     pub fn during(&self, interval: Interval) -> Self {
         let mut pipeline = Self {

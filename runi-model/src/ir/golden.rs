@@ -23,7 +23,8 @@ pub struct GoldenNode {
     pub output: String,
     /// The sink's name, `invalid`, or [`METRICS`].
     pub sink: String,
-    /// The path of the rows that the target of the sink has before the run. `output` then has all of its rows after the run.
+    /// The path of the rows that the target of the sink has before the run. `output` then has all
+    /// of its rows after the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
     #[serde(default, skip_serializing_if = "GoldenMode::is_default")]
@@ -58,14 +59,16 @@ impl SyntheticNode {
 }
 
 impl Pipeline {
-    /// The rows that a golden reads in the place of files. A golden that names an input does not use them, because they would not fit it.
+    /// The rows that a golden reads in the place of files. A golden that names an input does not
+    /// use them, because they would not fit it.
     #[must_use]
     pub fn synthetic_for(&self, golden: &GoldenNode) -> Option<&SyntheticNode> {
         self.synthetic.as_ref().filter(|_| golden.inputs.is_empty())
     }
 }
 
-/// How rows are compared. By default, all columns have to be equal, and the rows may have any order.
+/// How rows are compared. By default, all columns have to be equal, and the rows may have any
+/// order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GoldenMode {

@@ -38,7 +38,8 @@ impl TopicOptions {
     }
 }
 
-/// How the value of a message is encoded. Avro and Protobuf start with the ID of their schema in a registry.
+/// How the value of a message is encoded. Avro and Protobuf start with the ID of their schema in a
+/// registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MessageFormat {

@@ -8,8 +8,8 @@ use std::path::Path;
 /// The location of a source or a sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataLocation {
-    /// A path with `/`, relative to the workspace, or an address such as `s3://bucket/rows.csv`, whose scheme chooses the connector.
-    /// Sources may use globs.
+    /// A path with `/`, relative to the workspace, or an address such as `s3://bucket/rows.csv`,
+    /// whose scheme chooses the connector. Sources may use globs.
     pub path: String,
     pub format: StorageFormat,
     #[serde(default, skip_serializing_if = "FileOptions::is_plain")]
@@ -114,7 +114,8 @@ impl Compression {
         }
     }
 
-    /// `Auto` if the extension of a path means the same. Without an extension, the path may be a directory of different files.
+    /// `Auto` if the extension of a path means the same. Without an extension, the path may be a
+    /// directory of different files.
     #[must_use]
     pub fn simplify(self, path: &str) -> Self {
         let has_extension =
@@ -141,7 +142,8 @@ impl DataLocation {
         }
     }
 
-    /// Chooses the format by the extension, which may be followed by `.gz` or `.zst`. `None` if the extension is unknown.
+    /// Chooses the format by the extension, which may be followed by `.gz` or `.zst`. `None` if the
+    /// extension is unknown.
     #[must_use]
     pub fn from_path(path: impl Into<String>) -> Option<Self> {
         let path = path.into();
@@ -168,7 +170,8 @@ impl DataLocation {
         Some(Self::new(path, format))
     }
 
-    /// A table such as `sales.orders` of the database at `url`. Without a schema, it is in `public`. `None` if the name is invalid.
+    /// A table such as `sales.orders` of the database at `url`. Without a schema, it is in
+    /// `public`. `None` if the name is invalid.
     #[must_use]
     pub fn in_database(url: &str, connection: &str, table: &str) -> Option<Self> {
         if let Some((system, database)) = on_server(url) {
@@ -211,14 +214,16 @@ impl DataLocation {
     }
 }
 
-/// The schemes of object stores and web servers. They contain files in all formats, but no Delta tables yet.
+/// The schemes of object stores and web servers. They contain files in all formats, but no Delta
+/// tables yet.
 pub const OBJECT_SCHEMES: [&str; 8] = ["s3", "s3a", "gs", "az", "abfs", "abfss", "http", "https"];
 
 /// The scheme of tables in PostgreSQL: `postgres://host:port/database/schema.table`.
 pub const POSTGRES: &str = "postgres";
 
-/// The address of a database, without the user and the settings of the connection: `postgres://host/crm` for
-/// `postgresql://ann@host:5432/crm?sslmode=require`. `None` if the URL is not that of a database, or if its settings name another one.
+/// The address of a database, without the user and the settings of the connection:
+/// `postgres://host/crm` for `postgresql://ann@host:5432/crm?sslmode=require`. `None` if the URL is
+/// not that of a database, or if its settings name another one.
 #[must_use]
 pub fn database(url: &str) -> Option<String> {
     let Some((POSTGRES | "postgresql", rest)) = url.split_once("://") else {
@@ -245,7 +250,8 @@ pub fn has_password(url: &str) -> bool {
     user.is_some_and(|(user, _)| user.contains(':')) || url.contains("password=")
 }
 
-/// The directory for outputs whose path is not relative. Such a path must not become one that a relative path can have, too.
+/// The directory for outputs whose path is not relative. Such a path must not become one that a
+/// relative path can have, too.
 const ELSEWHERE: &str = "elsewhere";
 
 /// Where an output with this path is if its environment writes all outputs to `span`.

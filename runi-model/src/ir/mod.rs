@@ -1,7 +1,7 @@
 //! The intermediate representation of pipelines: one checked scenario in one environment.
 //!
-//! All references are resolved: names are node ids, reusable steps are expanded, contracts and masks are attached. The engine reads no
-//! files except the data.
+//! All references are resolved: names are node ids, reusable steps are expanded, contracts and
+//! masks are attached. The engine reads no files except the data.
 
 mod capabilities;
 mod connector_type;
@@ -83,7 +83,8 @@ impl NodeId {
     }
 }
 
-/// One scenario, ready to run. As JSON it is a versioned document, which an engine on another machine can read.
+/// One scenario, ready to run. As JSON it is a versioned document, which an engine on another
+/// machine can read.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Pipeline {
     pub version: DocumentVersion<1>,
@@ -97,10 +98,12 @@ pub struct Pipeline {
     pub herd: Option<String>,
     pub labels: Vec<String>,
     pub environment: String,
-    /// The variables and the functions of plugins that its SQL uses. The nodes of its own steps have them too.
+    /// The variables and the functions of plugins that its SQL uses. The nodes of its own steps
+    /// have them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub variables: SqlBindings,
-    /// Its paths and its SQL then contain `${start}` and `${end}` until [`Pipeline::during`] replaces them.
+    /// Its paths and its SQL then contain `${start}` and `${end}` until [`Pipeline::during`]
+    /// replaces them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<IntervalUnit>,
     /// When a cluster runs it by itself.
@@ -127,8 +130,8 @@ pub struct Pipeline {
     /// Sources and steps in topological order.
     pub nodes: Vec<PipelineNode>,
     pub sinks: Vec<SinkNode>,
-    /// Checks of `Then` lines, applied to the rows that reach the sinks of a node. If the result is false, the row is quarantined at the
-    /// stage `then`; null passes.
+    /// Checks of `Then` lines, applied to the rows that reach the sinks of a node. If the result is
+    /// false, the row is quarantined at the stage `then`; null passes.
     pub checks: Vec<CheckNode>,
     pub quality: Vec<QualityNode>,
     pub asserts: Vec<AssertNode>,
@@ -206,7 +209,8 @@ impl Pipeline {
             .chain(self.sinks.iter().map(|sink| &sink.location))
     }
 
-    /// Paths that the sources read, apart from earlier outputs of the same scenario, with their formats. Some are directories or globs.
+    /// Paths that the sources read, apart from earlier outputs of the same scenario, with their
+    /// formats. Some are directories or globs.
     pub fn inputs(&self) -> impl Iterator<Item = (&str, RecordFormat)> {
         self.sources()
             .filter(|(_, source)| !source.previous)
@@ -218,7 +222,8 @@ impl Pipeline {
             })
     }
 
-    /// Its herd in a cluster. Scenarios without one belong to a herd with the name of the workspace.
+    /// Its herd in a cluster. Scenarios without one belong to a herd with the name of the
+    /// workspace.
     #[must_use]
     pub fn herd_in(&self, workspace: &str) -> String {
         self.herd
@@ -226,7 +231,8 @@ impl Pipeline {
             .unwrap_or_else(|| crate::name::slug(workspace))
     }
 
-    /// The directory that an agent shows to its runs as their `.runi`. It starts in the `.runi` of the data directory.
+    /// The directory that an agent shows to its runs as their `.runi`. It starts in the `.runi` of
+    /// the data directory.
     #[must_use]
     pub fn cluster_state(&self, workspace: &str) -> String {
         format!(
@@ -237,7 +243,8 @@ impl Pipeline {
         )
     }
 
-    /// Paths that the sinks write. A directory with partitions is followed by the glob of its files.
+    /// Paths that the sinks write. A directory with partitions is followed by the glob of its
+    /// files.
     pub fn outputs(&self) -> impl Iterator<Item = String> {
         self.sinks
             .iter()
@@ -267,7 +274,8 @@ pub struct PipelineNode {
     pub name: String,
     pub schema: Schema,
     pub kind: NodeKind,
-    /// The contract for its output rows (`@contract` of a step). For sources see [`SourceNode::contract`].
+    /// The contract for its output rows (`@contract` of a step). For sources see
+    /// [`SourceNode::contract`].
     pub contract: Option<Arc<ContractBinding>>,
     /// Output columns that are masked in the quarantine.
     pub sensitive: Vec<String>,
@@ -301,15 +309,19 @@ pub enum NodeKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceNode {
     pub location: DataLocation,
-    /// The contract for each row. Without one, the schema is that of the file (for CSV, all columns are strings).
+    /// The contract for each row. Without one, the schema is that of the file (for CSV, all columns
+    /// are strings).
     pub contract: Option<Arc<ContractBinding>>,
-    /// Whether it reads only files, or versions of a Delta table, that no successful run of the scenario has read.
+    /// Whether it reads only files, or versions of a Delta table, that no successful run of the
+    /// scenario has read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_new: bool,
-    /// Whether only rows that no successful run has read are used. The next node leaves out the others.
+    /// Whether only rows that no successful run has read are used. The next node leaves out the
+    /// others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<IncrementalCursor>,
-    /// Whether it reads what a sink of the same scenario held before the run. The first time, it is empty.
+    /// Whether it reads what a sink of the same scenario held before the run. The first time, it is
+    /// empty.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub previous: bool,
 }
@@ -374,7 +386,8 @@ pub struct QueryNode {
     /// The reusable step from which it was expanded, as `Name@version`.
     pub uses: Option<String>,
     pub bindings: SqlBindings,
-    /// The views that the query reads, as `(name in the SQL, node)`. Includes `input` if the query reads it.
+    /// The views that the query reads, as `(name in the SQL, node)`. Includes `input` if the query
+    /// reads it.
     pub views: Vec<(String, NodeId)>,
     /// Conditions for the output rows.
     pub then: Vec<RowCondition>,
@@ -384,7 +397,8 @@ pub struct QueryNode {
     pub min_group: Option<MinGroup>,
 }
 
-/// `@min_group(size, of=column)`: a `select` leaves out groups with fewer distinct values of the column.
+/// `@min_group(size, of=column)`: a `select` leaves out groups with fewer distinct values of the
+/// column.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MinGroup {
     pub size: u64,

@@ -6,7 +6,8 @@ use super::{Compression, CsvDialect, DataLocation, StorageFormat};
 const STEM: &str = "part-runi";
 
 impl DataLocation {
-    /// The name of the file in each partition, if this is a directory with partitions. `None` for a table.
+    /// The name of the file in each partition, if this is a directory with partitions. `None` for a
+    /// table.
     #[must_use]
     pub fn partition_file(&self) -> Option<String> {
         let (extension, compression) = match self.format {
@@ -30,7 +31,8 @@ impl DataLocation {
         Some(format!("{STEM}.{extension}{compressed}"))
     }
 
-    /// The glob for the files of all partitions by these columns. `None` without such columns, and for a table.
+    /// The glob for the files of all partitions by these columns. `None` without such columns, and
+    /// for a table.
     #[must_use]
     pub fn partition_files(&self, columns: &[String]) -> Option<String> {
         let file = self.partition_file().filter(|_| !columns.is_empty())?;
@@ -45,7 +47,8 @@ impl DataLocation {
     }
 }
 
-/// Whether a sink with `partition=` writes such a file, in any format. `path` starts in the directory of the sink.
+/// Whether a sink with `partition=` writes such a file, in any format. `path` starts in the
+/// directory of the sink.
 #[must_use]
 pub fn is_partition_file(path: &str) -> bool {
     let mut parts = path.rsplit('/');

@@ -1,4 +1,5 @@
-//! Plugins: code of users, which adds functions, steps, formats and connectors. See `docs/plugins.md`.
+//! Plugins: code of users, which adds functions, steps, formats and connectors. See
+//! `docs/plugins.md`.
 
 use super::{DataLocation, NodeKind, Pipeline, StorageFormat};
 use crate::scalar::Duration;
@@ -60,7 +61,8 @@ impl Default for PluginLimits {
     }
 }
 
-/// The contents of the files of a plugin, by their paths in its directory. [`Plugin::digest`] stands for them, so they are not compared.
+/// The contents of the files of a plugin, by their paths in its directory. [`Plugin::digest`]
+/// stands for them, so they are not compared.
 #[derive(Clone, Default)]
 pub struct PluginFiles(pub Arc<BTreeMap<String, Vec<u8>>>);
 

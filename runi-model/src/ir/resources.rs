@@ -52,7 +52,8 @@ impl ResourceRequest {
     /// The largest value that `executors=` accepts.
     pub const MAX_EXECUTORS: usize = 32;
 
-    /// The thousandths of a core for each slice of a run. `None` if they do not fit into the quota together.
+    /// The thousandths of a core for each slice of a run. `None` if they do not fit into the quota
+    /// together.
     #[must_use]
     pub fn divide_cpu(slices: &[Self], quota: Option<u64>) -> Option<Vec<u64>> {
         divide(
@@ -63,7 +64,8 @@ impl ResourceRequest {
         )
     }
 
-    /// The bytes of memory for each slice of a run. `None` if they do not fit into the quota together.
+    /// The bytes of memory for each slice of a run. `None` if they do not fit into the quota
+    /// together.
     #[must_use]
     pub fn divide_memory(slices: &[Self], quota: Option<u64>) -> Option<Vec<u64>> {
         divide(

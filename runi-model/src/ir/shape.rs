@@ -1,4 +1,5 @@
-//! How programs and people write files differently: encodings, numbers, dates, and the location of the records in a file.
+//! How programs and people write files differently: encodings, numbers, dates, and the location of
+//! the records in a file.
 
 use super::{DataLocation, RecordFormat, StorageFormat};
 use chrono::{DateTime, NaiveDate, NaiveDateTime};
@@ -11,11 +12,13 @@ pub const UTF_8_SIG: &str = "utf-8-sig";
 /// The encoding of UTF-16 in either byte order. A sink writes little-endian with a byte order mark.
 pub const UTF_16: &str = "utf-16";
 
-/// The settings that several formats of files share. The default is UTF-8 with the values of ISO 8601 and SQL.
+/// The settings that several formats of files share. The default is UTF-8 with the values of ISO
+/// 8601 and SQL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FileOptions {
-    /// [`UTF_8_SIG`], [`UTF_16`], or a name of the WHATWG Encoding Standard in lower case. `None` is UTF-8.
+    /// [`UTF_8_SIG`], [`UTF_16`], or a name of the WHATWG Encoding Standard in lower case. `None`
+    /// is UTF-8.
     pub encoding: Option<String>,
     /// The number of lines before the header or the first record.
     pub skip: u32,
@@ -40,9 +43,11 @@ pub struct ValueNotation {
     pub timestamp_formats: Vec<String>,
     /// Which instant a local time means that occurs twice. `None` quarantines it.
     pub ambiguous: Option<AmbiguousTime>,
-    /// Whether a local time that never occurs becomes the end of the gap. Otherwise, it is quarantined.
+    /// Whether a local time that never occurs becomes the end of the gap. Otherwise, it is
+    /// quarantined.
     pub shifts_forward: bool,
-    /// Whether the texts come from the cells of a spreadsheet: people have typed them, and some stand for errors.
+    /// Whether the texts come from the cells of a spreadsheet: people have typed them, and some
+    /// stand for errors.
     pub is_sheet: bool,
 }
 
@@ -97,7 +102,8 @@ impl FileOptions {
 }
 
 impl ValueNotation {
-    /// Why a format of `strftime` cannot read dates or timestamps, as a phrase that continues "the format …".
+    /// Why a format of `strftime` cannot read dates or timestamps, as a phrase that continues "the
+    /// format …".
     #[must_use]
     pub fn format_problem(format: &str, has_time: bool) -> Option<&'static str> {
         let sample = DateTime::parse_from_rfc3339("2026-11-23T00:00:00+00:00").ok()?;
@@ -133,7 +139,8 @@ pub struct ColumnLayout {
     kind: LayoutKind,
     /// Whether the columns are found by their names.
     pub has_names: bool,
-    /// The hash of the sheet, or of the first key of the root. Different parts of a file have different cells.
+    /// The hash of the sheet, or of the first key of the root. Different parts of a file have
+    /// different cells.
     part: Option<u64>,
     /// The hash of all settings that decide which cell belongs to which column.
     settings: u64,
@@ -214,7 +221,8 @@ impl std::fmt::Display for ColumnLayout {
 }
 
 impl DataLocation {
-    /// As [`StorageFormat::record_format`], with the settings of the shape that change which cell belongs to which column.
+    /// As [`StorageFormat::record_format`], with the settings of the shape that change which cell
+    /// belongs to which column.
     #[must_use]
     pub fn record_format(&self) -> RecordFormat {
         let (plain, shape) = (self.format.record_format(), &self.shape);
@@ -255,7 +263,8 @@ impl DataLocation {
         })
     }
 
-    /// Whether the files are something other than CSV, JSON lines or a typed format in their usual form.
+    /// Whether the files are something other than CSV, JSON lines or a typed format in their usual
+    /// form.
     #[must_use]
     pub fn is_shaped(&self) -> bool {
         !self.shape.is_plain()

@@ -38,7 +38,8 @@ impl Default for SheetOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MergedCells {
-    /// Those of its first column, unless the value is a number: a repeated amount would change a sum.
+    /// Those of its first column, unless the value is a number: a repeated amount would change a
+    /// sum.
     Labels,
     /// All of them.
     Fill,

@@ -8,9 +8,11 @@ use std::sync::Arc;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinkNode {
-    /// Unique in the scenario: `name=`, else the contract's name in snake case, else the file's stem. Repeated names get `#2`.
+    /// Unique in the scenario: `name=`, else the contract's name in snake case, else the file's
+    /// stem. Repeated names get `#2`.
     pub name: String,
-    /// The node that it reads. Ignored for the quarantine, which receives the invalid rows of all stages.
+    /// The node that it reads. Ignored for the quarantine, which receives the invalid rows of all
+    /// stages.
     pub input: NodeId,
     pub route: RowRoute,
     /// The compression `auto` follows the extension of the path.
@@ -35,8 +37,8 @@ pub struct SinkNode {
     pub origin: SourceOrigin,
 }
 
-/// The columns that `metadata=true` adds to a sink: the run, the contract with its digest, and the time at which the run started. Sources do not
-/// report them as drift.
+/// The columns that `metadata=true` adds to a sink: the run, the contract with its digest, and the
+/// time at which the run started. Sources do not report them as drift.
 pub const METADATA: [&str; 3] = ["_runi_run", "_runi_contract", "_runi_loaded_at"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,8 +51,9 @@ pub struct SinkColumn {
     pub nullable: bool,
     /// Applied after the unmasked row was validated.
     pub mask: Option<Mask>,
-    /// The kind of sensitive data in the column, such as `email`. Keyed masks have an own key for each kind, so that hashes of sensitive data
-    /// cannot be compared with hashes of other data. `None` if the data is not sensitive.
+    /// The kind of sensitive data in the column, such as `email`. Keyed masks have an own key for
+    /// each kind, so that hashes of sensitive data cannot be compared with hashes of other data.
+    /// `None` if the data is not sensitive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub category: Option<String>,
 }

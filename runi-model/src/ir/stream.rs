@@ -16,7 +16,8 @@ pub struct StreamSpec {
 }
 
 impl StreamSpec {
-    /// What decides which rows a batch has. If it changes, the windows that are written do not fit the next ones.
+    /// What decides which rows a batch has. If it changes, the windows that are written do not fit
+    /// the next ones.
     #[must_use]
     pub fn shape(&self) -> String {
         let times = self
@@ -44,9 +45,11 @@ pub struct StreamSource {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventTime {
     pub column: String,
-    /// A join needs its rows from this many microseconds after a row of a window. It is 0 for the source of the window.
+    /// A join needs its rows from this many microseconds after a row of a window. It is 0 for the
+    /// source of the window.
     pub from: i64,
-    /// A join needs its rows until this many microseconds after a row of a window. It is not less than `from`.
+    /// A join needs its rows until this many microseconds after a row of a window. It is not less
+    /// than `from`.
     pub to: i64,
 }
 
@@ -66,7 +69,8 @@ pub struct StreamWindow {
     pub updates: Option<WindowUpdates>,
 }
 
-/// How late rows change windows that are written. Each sink with rows of the stream then replaces them by one edge of their window.
+/// How late rows change windows that are written. Each sink with rows of the stream then replaces
+/// them by one edge of their window.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WindowUpdates {
     /// A window is final when the watermark has passed its end by this time.

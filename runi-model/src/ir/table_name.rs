@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// What has a meaning in an address or in a pattern, and what stands for it there. `%` is first, because the others contain it.
+/// What has a meaning in an address or in a pattern, and what stands for it there. `%` is first,
+/// because the others contain it.
 const ESCAPES: [(&str, &str); 6] = [
     ("%", "%25"),
     (".", "%2E"),
@@ -12,7 +13,8 @@ const ESCAPES: [(&str, &str); 6] = [
     ("?", "%3F"),
 ];
 
-/// A table and its schema. It is written as `sales.orders`, or as `sales."v1.orders"` if a part has one of the characters `."/*?`.
+/// A table and its schema. It is written as `sales.orders`, or as `sales."v1.orders"` if a part has
+/// one of the characters `."/*?`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableName {
     /// Empty if the database has no schemas, and for DuckDB's default.

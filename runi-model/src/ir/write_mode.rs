@@ -7,15 +7,18 @@ use serde::{Deserialize, Serialize};
 pub enum WriteMode {
     /// Keeps them.
     Append,
-    /// Replaces those that have the same values in the columns `by` as a new row. Without such columns, replaces all rows.
+    /// Replaces those that have the same values in the columns `by` as a new row. Without such
+    /// columns, replaces all rows.
     Replace {
         by: Vec<String>,
         /// SQL over the columns of the sink's input. A row for which it is true only removes rows.
         delete: Option<String>,
-        /// A row stays if its value in this column is greater than that of the new row, which is then left out.
+        /// A row stays if its value in this column is greater than that of the new row, which is
+        /// then left out.
         order: Option<String>,
     },
-    /// Keeps all versions of each row, which the columns `by` identify. Each version is valid from [`VALID_FROM`] until [`VALID_TO`].
+    /// Keeps all versions of each row, which the columns `by` identify. Each version is valid from
+    /// [`VALID_FROM`] until [`VALID_TO`].
     History {
         by: Vec<String>,
         /// As for `Replace`: the row ends the version that was valid at this time.
@@ -25,7 +28,8 @@ pub enum WriteMode {
 
 /// The column with the time from which a version of a row is valid.
 pub const VALID_FROM: &str = "valid_from";
-/// The column with the time at which the next version begins. Null for a version that is still valid.
+/// The column with the time at which the next version begins. Null for a version that is still
+/// valid.
 pub const VALID_TO: &str = "valid_to";
 
 impl WriteMode {

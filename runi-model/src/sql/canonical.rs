@@ -1,8 +1,8 @@
 //! Compares the meaning of SQL texts.
 //!
-//! An engine converts SQL to a normal form ([`CanonicalSql`]) that does not depend on layout, aliases, the sides of `=` or the order of
-//! conditions. Texts with equal forms have the same meaning. Texts with different forms may still have the same meaning, but this is not
-//! detected.
+//! An engine converts SQL to a normal form ([`CanonicalSql`]) that does not depend on layout,
+//! aliases, the sides of `=` or the order of conditions. Texts with equal forms have the same
+//! meaning. Texts with different forms may still have the same meaning, but this is not detected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct CanonicalSql {
     /// Texts with equal forms give the same value for every row, and fail for the same rows.
     pub form: String,
-    /// Like `form`, but conditions are sorted even if one of them can fail (`a / b > 1`). Texts that are equal only here may fail for
-    /// different rows.
+    /// Like `form`, but conditions are sorted even if one of them can fail (`a / b > 1`). Texts
+    /// that are equal only here may fail for different rows.
     pub unordered: String,
-    /// The conditions that `and` joins at the top level. One for any other condition, none for a `select`.
+    /// The conditions that `and` joins at the top level. One for any other condition, none for a
+    /// `select`.
     pub conjuncts: Vec<Conjunct>,
 }
 
@@ -52,7 +53,8 @@ pub struct ComparisonBound {
     pub inclusive: bool,
     /// The position of the limit in the order of its type.
     pub rank: i128,
-    /// The bits of the closest `f64`, for numeric limits. It serves to compare limits of different types.
+    /// The bits of the closest `f64`, for numeric limits. It serves to compare limits of different
+    /// types.
     pub number: Option<u64>,
 }
 
@@ -106,7 +108,8 @@ impl ComparisonBound {
     }
 }
 
-/// Whether `a` is less than `b` (or greater, if `below` is false) by more than rounding can explain.
+/// Whether `a` is less than `b` (or greater, if `below` is false) by more than rounding can
+/// explain.
 fn is_clearly_below(a: u64, b: u64, below: bool) -> bool {
     const ROUNDING: f64 = 1e-12;
     let (a, b) = (f64::from_bits(a), f64::from_bits(b));
@@ -122,7 +125,8 @@ impl Conjunct {
 }
 
 impl CanonicalSql {
-    /// Whether every row that satisfies `self` satisfies `other`, and every row that breaks `other` breaks `self`.
+    /// Whether every row that satisfies `self` satisfies `other`, and every row that breaks `other`
+    /// breaks `self`.
     #[must_use]
     pub fn implies(&self, other: &Self) -> bool {
         !other.conjuncts.is_empty()
@@ -132,8 +136,8 @@ impl CanonicalSql {
                 .all(|wanted| self.conjuncts.iter().any(|own| own.implies(wanted)))
     }
 
-    /// Renames views in the form; `names` maps old names to new ones. Names are in quotes that other text cannot contain, so nothing else
-    /// changes.
+    /// Renames views in the form; `names` maps old names to new ones. Names are in quotes that
+    /// other text cannot contain, so nothing else changes.
     #[must_use]
     pub fn with_views_renamed(self, names: &BTreeMap<String, String>) -> Self {
         let rename = |mut form: String| {
@@ -157,7 +161,8 @@ impl CanonicalSql {
         }
     }
 
-    /// The output columns that differ in a new version of a `select`. `None` if its rows may differ too, or if it may fail for other rows.
+    /// The output columns that differ in a new version of a `select`. `None` if its rows may differ
+    /// too, or if it may fail for other rows.
     #[must_use]
     pub fn changed_columns(&self, new: &Self) -> Option<BTreeSet<String>> {
         let (old, new) = (parts(&self.form), parts(&new.form));
@@ -205,7 +210,8 @@ impl CanonicalSql {
         }
     }
 
-    /// Whether the conditions that differ form pairs of a stricter and a less strict one, except for some that only one version has.
+    /// Whether the conditions that differ form pairs of a stricter and a less strict one, except
+    /// for some that only one version has.
     fn is_mixed(&self, new: &Self) -> bool {
         let mut added = new.conjuncts_missing_in(self);
         let mut removed = self.conjuncts_missing_in(new);
@@ -222,7 +228,8 @@ impl CanonicalSql {
                 None => true,
             }
         });
-        // The remaining conditions may have the same meaning in other words. Only if one side has none is there a direction.
+        // The remaining conditions may have the same meaning in other words. Only if one side has
+        // none is there a direction.
         added.len() < before && (removed.is_empty() || added.is_empty())
     }
 
@@ -275,7 +282,8 @@ fn future_columns_form(view: &str) -> String {
     format!("{:?}", future_columns(view))
 }
 
-/// Combines the results of comparing two texts under the old and the new schema. `None` means that they could not be compared.
+/// Combines the results of comparing two texts under the old and the new schema. `None` means that
+/// they could not be compared.
 #[must_use]
 pub fn common_relation(relations: [Option<SqlEquivalence>; 2]) -> SqlEquivalence {
     match relations {
@@ -285,8 +293,8 @@ pub fn common_relation(relations: [Option<SqlEquivalence>; 2]) -> SqlEquivalence
     }
 }
 
-/// A placeholder for columns that a view may get later. It makes `*` differ from the list of current columns. No file can contain its
-/// name.
+/// A placeholder for columns that a view may get later. It makes `*` differ from the list of
+/// current columns. No file can contain its name.
 #[must_use]
 pub fn future_columns(view: &str) -> String {
     format!("\u{1f}the rest of {view}")

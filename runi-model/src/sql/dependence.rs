@@ -10,8 +10,8 @@ pub struct Dependence {
     pub influence: Influence,
     /// The masks that hide the column's value in the cell.
     pub masks: MaskSet,
-    /// Whether an empty text becomes null on the way, as in `nullif(email, '')`. That a source's text is empty is as public as null, but not
-    /// that a computed one is.
+    /// Whether an empty text becomes null on the way, as in `nullif(email, '')`. That a source's
+    /// text is empty is as public as null, but not that a computed one is.
     pub blank: bool,
 }
 
@@ -33,7 +33,8 @@ impl Dependence {
         }
     }
 
-    /// Combines the dependence of an inner expression on a column (`self`) with that of the whole one on the inner one (`outer`).
+    /// Combines the dependence of an inner expression on a column (`self`) with that of the whole
+    /// one on the inner one (`outer`).
     #[must_use]
     pub fn then(self, outer: Self) -> Self {
         let is_decided =
@@ -106,7 +107,8 @@ impl MaskSet {
     pub const ALL: Self = Self(127);
     /// All masks, but only some cells have the value.
     pub const SOME: Self = Self(63);
-    /// The other cells have constants. An average of both could be moved over a limit of `generalise`.
+    /// The other cells have constants. An average of both could be moved over a limit of
+    /// `generalise`.
     pub const BESIDE_CONSTANTS: Self = Self(Self::SOME.0 & !Self::GENERALISE.0);
 
     #[must_use]
@@ -119,7 +121,8 @@ impl MaskSet {
         Self(self.0 & other.0)
     }
 
-    /// For a cell that has the value in two ways: a mask must hide both, but one is enough to read the value.
+    /// For a cell that has the value in two ways: a mask must hide both, but one is enough to read
+    /// the value.
     #[must_use]
     pub fn in_both(self, other: Self) -> Self {
         self.and(other)

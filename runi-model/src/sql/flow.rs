@@ -1,7 +1,8 @@
 //! What the compiler knows about the rows of a view in a stream.
 //!
-//! A batch of a stream has all rows of some windows. An operator gives the same rows as in one batch over the whole stream if it only combines
-//! rows of the same window. The roles of columns show this.
+//! A batch of a stream has all rows of some windows. An operator gives the same rows as in one
+//! batch over the whole stream if it only combines rows of the same window. The roles of columns
+//! show this.
 
 use crate::ir::{EventTime, WindowKind};
 use std::collections::BTreeMap;
@@ -24,7 +25,8 @@ pub enum StreamFlow {
     Table,
     /// Each row is in one batch. The roles are those of the columns with these names.
     Stream(BTreeMap<String, StreamColumnRole>),
-    /// A second stream beside that of the window. A batch has the rows that a join within a time needs.
+    /// A second stream beside that of the window. A batch has the rows that a join within a time
+    /// needs.
     Partner,
 }
 

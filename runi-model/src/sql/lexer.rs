@@ -82,7 +82,8 @@ fn comment_len(rest: &str) -> usize {
     rest.len()
 }
 
-/// The length of an operator in bytes. Longer operators are tried first, so that `< >` differs from `<>`.
+/// The length of an operator in bytes. Longer operators are tried first, so that `< >` differs from
+/// `<>`.
 fn symbol_len(rest: &str) -> usize {
     const LONG: &[&str] = &[
         "->>", "!~*", "<=>", "<>", "!=", "<=", ">=", "==", "||", "::", "->", "@>", "<@", "!~",

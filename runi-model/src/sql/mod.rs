@@ -1,7 +1,8 @@
 //! The interface between the compiler and the SQL engine.
 //!
-//! The compiler never parses SQL itself. It asks a [`SqlEngine`] for types, nullability and lineage, so that the SQL that is checked is
-//! the SQL that runs. The parser, the formatter and their tests therefore build without DataFusion.
+//! The compiler never parses SQL itself. It asks a [`SqlEngine`] for types, nullability and
+//! lineage, so that the SQL that is checked is the SQL that runs. The parser, the formatter and
+//! their tests therefore build without DataFusion.
 
 mod canonical;
 mod dependence;
@@ -78,15 +79,15 @@ pub struct TypedExpr {
     pub nullable: bool,
     /// The columns that it reads, and how it depends on them; sorted, without duplicates.
     pub reads: Vec<(String, Dependence)>,
-    /// The columns that it compares for equality, each with a column on the other side. Where the expression is true, the first has the
-    /// values of the second.
+    /// The columns that it compares for equality, each with a column on the other side. Where the
+    /// expression is true, the first has the values of the second.
     pub equals: Vec<(String, String)>,
     /// The column that is null in exactly the same rows, such as `x` for `lower(x)`.
     pub null_with: Option<String>,
     /// Columns that are not null where the expression is true (`x is not null and …`, `x > 1`).
     pub proves_not_null: Vec<String>,
-    /// Columns for which the expression is false, not null, when they are null. `x is not null` has this property. `x > 1` does not: it is
-    /// null, and null passes a check.
+    /// Columns for which the expression is false, not null, when they are null. `x is not null` has
+    /// this property. `x > 1` does not: it is null, and null passes a check.
     pub rejects_null: Vec<String>,
     /// The first part that can fail for some rows: a cast, a division, an overflow.
     pub fallible: Option<String>,
@@ -121,7 +122,8 @@ pub enum LineageCertainty {
     Exact,
     /// The listed columns include all dependencies, and may include others.
     Approximate,
-    /// Nothing is known. Checks must assume a dependency on every column of every view that is read.
+    /// Nothing is known. Checks must assume a dependency on every column of every view that is
+    /// read.
     Opaque(String),
 }
 
@@ -133,7 +135,8 @@ pub struct TypedColumn {
     pub nullable: bool,
     /// The columns from which it is computed; sorted, without duplicates.
     pub from: Vec<(ColumnRef, Dependence)>,
-    /// Other columns with the same value, because a join or a condition compares them for equality; sorted.
+    /// Other columns with the same value, because a join or a condition compares them for equality;
+    /// sorted.
     pub equals: Vec<ColumnRef>,
     pub certainty: LineageCertainty,
 }
@@ -142,7 +145,8 @@ pub struct TypedColumn {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TypedQuery {
     pub columns: Vec<TypedColumn>,
-    /// Columns that determine which rows are returned, how often, and in which order: see [`OperatorKind::Choice`].
+    /// Columns that determine which rows are returned, how often, and in which order: see
+    /// [`OperatorKind::Choice`].
     pub row_influences: Vec<(ColumnRef, Dependence)>,
     pub views: Vec<String>,
     /// The part that can fail for some rows.
@@ -193,7 +197,8 @@ pub enum SqlErrorKind {
         /// Without its quotes.
         text: String,
     },
-    /// Sub-queries in a row expression, DDL, DML, several statements, aggregates or windows in a row expression.
+    /// Sub-queries in a row expression, DDL, DML, several statements, aggregates or windows in a
+    /// row expression.
     NotAllowed,
     /// Any other error of the engine.
     Other,
@@ -244,7 +249,8 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         bindings: &SqlBindings,
     ) -> Result<TypedQuery, Vec<SqlError>>;
 
-    /// Checks that a `select` without errors can leave out small groups. Returns the columns that tell the members of a group apart.
+    /// Checks that a `select` without errors can leave out small groups. Returns the columns that
+    /// tell the members of a group apart.
     ///
     /// # Errors
     /// When it has no groups, or no such column.
@@ -256,7 +262,8 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         floor: &MinGroup,
     ) -> Result<Vec<ColumnRef>, MinGroupError>;
 
-    /// Checks that a `select` without errors gives the same rows in the batches of a stream as in one batch.
+    /// Checks that a `select` without errors gives the same rows in the batches of a stream as in
+    /// one batch.
     ///
     /// # Errors
     /// When the rows may differ.
@@ -273,7 +280,8 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         })
     }
 
-    /// Types an assertion over counts: `read(x)`, `valid(x)`, `invalid(x)` for sources, `rows(x)` for steps.
+    /// Types an assertion over counts: `read(x)`, `valid(x)`, `invalid(x)` for sources, `rows(x)`
+    /// for steps.
     ///
     /// # Errors
     /// All errors that the engine finds at once; never empty.
@@ -284,8 +292,8 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         steps: &[String],
     ) -> Result<(), Vec<SqlError>>;
 
-    /// The normal form of an expression over one row of `input`, whichever columns are nullable. `None` when the expression has errors or
-    /// is not deterministic.
+    /// The normal form of an expression over one row of `input`, whichever columns are nullable.
+    /// `None` when the expression has errors or is not deterministic.
     fn canonical_expr(
         &self,
         sql: &str,
@@ -295,7 +303,8 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         self.canonical_expr_as(sql, input, &BTreeMap::new(), bindings)
     }
 
-    /// Like [`SqlEngine::canonical_expr`], with renamed columns: `called` maps names in the text to names in the form.
+    /// Like [`SqlEngine::canonical_expr`], with renamed columns: `called` maps names in the text to
+    /// names in the form.
     fn canonical_expr_as(
         &self,
         sql: &str,
@@ -307,7 +316,8 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         None
     }
 
-    /// The normal form of a `select` over named views. A `*` differs from a list of all current columns.
+    /// The normal form of a `select` over named views. A `*` differs from a list of all current
+    /// columns.
     fn canonical_query(
         &self,
         sql: &str,
@@ -318,8 +328,9 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         None
     }
 
-    /// The normal form of the rows of a `select`, whose output columns are found by name. A `*` is a list of all current columns. So the form
-    /// depends on the order of the columns in a view only if the `select` uses them by position.
+    /// The normal form of the rows of a `select`, whose output columns are found by name. A `*` is
+    /// a list of all current columns. So the form depends on the order of the columns in a view
+    /// only if the `select` uses them by position.
     fn canonical_rows(
         &self,
         sql: &str,
@@ -330,6 +341,7 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         None
     }
 
-    /// Whether values of `from` can be stored in a column of type `to` without loss, and without a cast that can fail.
+    /// Whether values of `from` can be stored in a column of type `to` without loss, and without a
+    /// cast that can fail.
     fn widens(&self, from: &DataType, to: &DataType) -> bool;
 }

@@ -1,9 +1,11 @@
 //! The rules of the privacy proof: what an operator does with the labels of what it reads.
 //!
-//! A column has a label for its *value* and one for its *presence*, which is whether a cell is null. A relation has a label for its *rows*:
-//! which there are, how often, and in which order. `docs/privacy.md` has the same table, and a test compares them.
+//! A column has a label for its *value* and one for its *presence*, which is whether a cell is
+//! null. A relation has a label for its *rows*: which there are, how often, and in which order.
+//! `docs/privacy.md` has the same table, and a test compares them.
 //!
-//! See the [definition of noninterference by Goguen and Meseguer](https://doi.org/10.1109/SP.1982.10014).
+//! See the [definition of noninterference by Goguen and
+//! Meseguer](https://doi.org/10.1109/SP.1982.10014).
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +26,8 @@ pub enum Influence {
 }
 
 impl Influence {
-    /// Combines the influence of a column on an inner expression (`self`) with that of the inner expression on the whole one (`outer`).
+    /// Combines the influence of a column on an inner expression (`self`) with that of the inner
+    /// expression on the whole one (`outer`).
     #[must_use]
     pub fn then(self, outer: Self) -> Self {
         match (self, outer) {
@@ -69,7 +72,8 @@ impl OperatorKind {
         Self::Choice,
     ];
 
-    /// How the cells of the result depend on what the operator reads, and whether its rows depend on the value.
+    /// How the cells of the result depend on what the operator reads, and whether its rows depend
+    /// on the value.
     #[must_use]
     pub fn rule(self) -> (Option<Influence>, bool) {
         match self {
@@ -87,10 +91,12 @@ impl OperatorKind {
     pub fn members(self) -> &'static str {
         match self {
             Self::Computation => {
-                "comparison, arithmetic, `cast`, `coalesce`, `concat`, and functions that are null only where an argument is, such as `lower`"
+                "comparison, arithmetic, `cast`, `coalesce`, `concat`, and functions that are \
+                 null only where an argument is, such as `lower`"
             }
             Self::Aggregate => {
-                "`sum`, `avg`, `min`, `max`, and other aggregates that are null only where all values are"
+                "`sum`, `avg`, `min`, `max`, and other aggregates that are null only where all \
+                 values are"
             }
             Self::Branch => {
                 "the results of a `case`; the old and the new value of an assignment with `@when`"
@@ -102,10 +108,14 @@ impl OperatorKind {
                 "`is null`, `count`, `text = ''`, `length(text) > 0`, `isnan` of a source's column"
             }
             Self::Key => {
-                "`filter` and `order by` of an aggregate, `partition by` and `order by` of a window function"
+                "`filter` and `order by` of an aggregate, `partition by` and `order by` of a \
+                 window function"
             }
             Self::Choice => {
-                "`where`, `having`, the condition of a join, `group by`, `distinct`, `order by`, `unnest`, `intersect`, `except`; `keep where`, `drop where`, `@then`, a `Then` line with a check, an expression that can fail, a sliding or session `@window`; `@rule`, `@references` and a `@key` of several fields; the `when` of a sink"
+                "`where`, `having`, the condition of a join, `group by`, `distinct`, `order by`, \
+                 `unnest`, `intersect`, `except`; `keep where`, `drop where`, `@then`, a `Then` \
+                 line with a check, an expression that can fail, a sliding or session `@window`; \
+                 `@rule`, `@references` and a `@key` of several fields; the `when` of a sink"
             }
         }
     }

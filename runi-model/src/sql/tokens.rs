@@ -1,7 +1,8 @@
 //! Compares SQL texts by their tokens.
 //!
-//! The comparison ignores layout, comments, the case of reserved words, `!=` for `<>`, and parentheses around the whole text. It needs no
-//! engine and is tried first; if it finds a difference, the texts are compared by [`super::CanonicalSql`].
+//! The comparison ignores layout, comments, the case of reserved words, `!=` for `<>`, and
+//! parentheses around the whole text. It needs no engine and is tried first; if it finds a
+//! difference, the texts are compared by [`super::CanonicalSql`].
 
 use super::lexer::{Lexeme, next_lexeme};
 use std::borrow::Cow;
@@ -53,7 +54,8 @@ impl<'t> Token<'t> {
 /// Texts with equal token forms are the same SQL.
 #[must_use]
 pub fn token_form(sql: &str) -> String {
-    // In strings with a prefix, such as `E'…'`, a backslash may escape a quote. Such texts stay unchanged.
+    // In strings with a prefix, such as `E'…'`, a backslash may escape a quote. Such texts stay
+    // unchanged.
     let Some(tokens) = tokens(sql) else {
         return format!("\u{1e}{sql}");
     };
@@ -88,8 +90,8 @@ pub fn same_tokens(a: &str, b: &str) -> bool {
     a == b || token_form(a) == token_form(b)
 }
 
-/// Replaces each name for which `replacement` returns a text, unless the name is called or part of a qualified name. `None` when the text
-/// cannot be split into tokens.
+/// Replaces each name for which `replacement` returns a text, unless the name is called or part of
+/// a qualified name. `None` when the text cannot be split into tokens.
 pub fn replace_names(
     sql: &str,
     replacement: impl Fn(&str) -> Option<&'static str>,

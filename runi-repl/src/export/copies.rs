@@ -69,7 +69,8 @@ pub(super) struct ScenarioParts {
     pub steps: Vec<(String, String)>,
     /// Contracts that read outputs.
     pub contracts: Vec<Contract>,
-    /// The table `sources` or `sinks` of an environment, the key of a copied item there, and its name in the new scenario.
+    /// The table `sources` or `sinks` of an environment, the key of a copied item there, and its
+    /// name in the new scenario.
     pub bindings: Vec<(&'static str, String, String)>,
 }
 

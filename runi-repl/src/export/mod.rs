@@ -1,6 +1,7 @@
 //! `:export`: writes what has led to the current table as a scenario and contracts.
 //!
-//! The files are first compiled and run in memory. They are only written if they give the rows of the session, and they never replace a file.
+//! The files are first compiled and run in memory. They are only written if they give the rows of
+//! the session, and they never replace a file.
 
 mod copies;
 mod overlay;
@@ -38,7 +39,8 @@ pub trait ExportHost {
     /// When the directory cannot be used.
     fn root(&self) -> Result<PathBuf, ReplError>;
 
-    /// If the session reads data without a workspace, the path and the text of each file of a workspace in `root` that reads this data.
+    /// If the session reads data without a workspace, the path and the text of each file of a
+    /// workspace in `root` that reads this data.
     ///
     /// # Errors
     /// When the data cannot be read.
@@ -101,7 +103,11 @@ impl ReplSession {
         let (chain, plan) = self.chain_ending_in(select, &names)?;
         if catalog.has_borrowed_labels {
             let help = "start `runi repl` without a file, and use the tables of the workspace";
-            return Err(ReplError::new("the workspace labels columns of this file, and a guessed contract would lose the labels").help(help));
+            return Err(ReplError::new(
+                "the workspace labels columns of this file, and a guessed \
+                 contract would lose the labels",
+            )
+            .help(help));
         }
 
         let root = host.root()?;
@@ -194,7 +200,8 @@ impl ReplSession {
         })
     }
 
-    /// A copy of the chain whose last step is `select`, because that is the step that the sink reads.
+    /// A copy of the chain whose last step is `select`, because that is the step that the sink
+    /// reads.
     fn chain_ending_in(
         &self,
         select: &SelectBuilder,
@@ -215,7 +222,8 @@ impl ReplSession {
         Ok((chain, plan))
     }
 
-    /// Runs both over all rows, and returns their number and the run of the scenario if they are the same.
+    /// Runs both over all rows, and returns their number and the run of the scenario if they are
+    /// the same.
     fn compare(
         &self,
         plan: &ChainPlan,
@@ -249,7 +257,8 @@ impl ReplSession {
         if (ours.count, ours.digest, &ours.rows.table.columns)
             != (theirs.count, theirs.digest, &theirs.rows.table.columns)
         {
-            let help = "the data may have changed, or the lines use a function such as `now()` or `random()`";
+            let help = "the data may have changed, or the lines use a function such as `now()` \
+                 or `random()`";
             return Err(ReplError::new(format!(
                 "the scenario gives other rows than the session ({} and {})",
                 theirs.count, ours.count
@@ -319,7 +328,8 @@ impl ExportTarget<'_> {
             );
         }
 
-        // An earlier export may have written the contract of a source, and people may have improved it since.
+        // An earlier export may have written the contract of a source, and people may have improved
+        // it since.
         files.extend(
             shared
                 .into_iter()
@@ -423,7 +433,8 @@ fn caveats(
         .filter(|other| other.name != origin.environment().name);
     for Environment { name, .. } in others.filter(|other| !settings(other, copies, "").is_empty()) {
         notes.push(ReplyNote::Warning(format!(
-            "`[env.{name}]` has other locations for these tables, which the new scenario does not get"
+            "`[env.{name}]` has other locations for these tables, which the new scenario does \
+             not get"
         )));
     }
 
@@ -521,7 +532,8 @@ fn feature(names: &ExportNames, copies: &ScenarioParts, steps: &[&ChainStep]) ->
     fmt::format(&text, FileKind::Feature)
 }
 
-/// The contract of the result. Sensitive texts get the mask `texts`, and other sensitive columns become null.
+/// The contract of the result. Sensitive texts get the mask `texts`, and other sensitive columns
+/// become null.
 fn contract(
     names: &ExportNames,
     node: &PipelineNode,

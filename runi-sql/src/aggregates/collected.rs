@@ -1,7 +1,9 @@
 //! `array_agg` and `string_agg` without three faults of DataFusion.
 //!
-//! - It reverses the rows of a window if another window has the opposite order, but these functions return the rows in their order.
-//! - It rejects two `string_agg` with different orders. Both functions can sort their values themselves.
+//! - It reverses the rows of a window if another window has the opposite order, but these functions
+//!   return the rows in their order.
+//! - It rejects two `string_agg` with different orders. Both functions can sort their values
+//!   themselves.
 //! - It counts the memory of collected values without their texts.
 
 use crate::forward::forward;

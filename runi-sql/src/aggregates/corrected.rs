@@ -1,9 +1,11 @@
 //! Aggregates of DataFusion with other accumulators where its own are wrong or missing.
 //!
-//! - Many aggregates cannot forget the rows that leave a moving frame, and floats do not forget them completely (see `moving_frames`).
+//! - Many aggregates cannot forget the rows that leave a moving frame, and floats do not forget
+//!   them completely (see `moving_frames`).
 //! - Some ignore or reject `distinct` (see `distinct_rows`).
 //! - `percentile_cont` interpolates with six digits (see `percentiles`).
-//! - With `group by`, `corr` adds up squares, so the result for large values is noise. Without, it does not.
+//! - With `group by`, `corr` adds up squares, so the result for large values is noise. Without, it
+//!   does not.
 
 use super::distinct_rows::DistinctRows;
 use super::moving_frames::MovingFrame;
@@ -26,7 +28,8 @@ use std::sync::Arc;
 /// Aggregates whose own accumulators are right.
 const RIGHT: [&str; 4] = ["count", "min", "max", "grouping"];
 
-/// Aggregates whose state consists of sums of their arguments, and which ignore `distinct` or reject it.
+/// Aggregates whose state consists of sums of their arguments, and which ignore `distinct` or
+/// reject it.
 const OF_SUMS: [&str; 14] = [
     "corr",
     "covar_pop",
@@ -83,8 +86,8 @@ impl CorrectedAggregate {
     }
 }
 
-/// Whether the state of an aggregate contains floats, which lose digits when rows are subtracted. `avg` of whole numbers returns a float, but
-/// adds exactly.
+/// Whether the state of an aggregate contains floats, which lose digits when rows are subtracted.
+/// `avg` of whole numbers returns a float, but adds exactly.
 fn adds_floats(function: &AggregateUDF, args: &AccumulatorArgs<'_>) -> bool {
     args.expr_fields
         .iter()
@@ -246,7 +249,8 @@ impl AccumulatorFactory {
         self.function.accumulator(self.args())
     }
 
-    /// Whether the state of the accumulator consists of a few numbers, and not of the values of all rows.
+    /// Whether the state of the accumulator consists of a few numbers, and not of the values of all
+    /// rows.
     pub(super) fn has_small_state(&self) -> bool {
         !self.is_distinct
             && OF_SUMS

@@ -1,4 +1,5 @@
-//! `sum` for intervals. Months, days and nanoseconds are added separately, with more digits than an interval has.
+//! `sum` for intervals. Months, days and nanoseconds are added separately, with more digits than an
+//! interval has.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::{

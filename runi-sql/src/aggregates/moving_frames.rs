@@ -1,10 +1,13 @@
-//! The rows of a moving frame, as in `over (order by day rows between 2 preceding and current row)`.
+//! The rows of a moving frame, as in
+//! `over (order by day rows between 2 preceding and current row)`.
 //!
-//! DataFusion adds the rows that enter the frame, and subtracts those that leave it. For floats, this leaves rounding errors, and an infinity
-//! stays forever. Other aggregates, such as `bool_or`, cannot subtract. So a [`MovingFrame`] keeps its rows, and aggregates them again for each row.
+//! DataFusion adds the rows that enter the frame, and subtracts those that leave it. For floats,
+//! this leaves rounding errors, and an infinity stays forever. Other aggregates, such as `bool_or`,
+//! cannot subtract. So a [`MovingFrame`] keeps its rows, and aggregates them again for each row.
 //!
-//! For long frames, this would take too long. So a long frame also keeps the totals of its last row, its last two rows, and so on. When rows
-//! leave at the start, one of these is the total of the others. Rows that enter later have a total of their own.
+//! For long frames, this would take too long. So a long frame also keeps the totals of its last
+//! row, its last two rows, and so on. When rows leave at the start, one of these is the total of
+//! the others. Rows that enter later have a total of their own.
 
 use super::corrected::AccumulatorFactory;
 use arrow::array::{Array, ArrayRef, AsArray};
@@ -158,7 +161,8 @@ fn joined(before: &ArrayRef, last: &ArrayRef) -> Result<ArrayRef> {
 
 #[derive(Debug)]
 struct SuffixStates {
-    /// The states of the last row, the last two rows, and so on. The last state is that of all rows that have not left the frame.
+    /// The states of the last row, the last two rows, and so on. The last state is that of all rows
+    /// that have not left the frame.
     old_rows: Vec<Vec<ArrayRef>>,
     /// The rows that entered the frame after the others.
     new_rows: Box<dyn Accumulator>,

@@ -1,6 +1,7 @@
 //! `percentile_cont` with all digits.
 //!
-//! DataFusion interpolates between two values with six digits, so the result for large values is visibly wrong.
+//! DataFusion interpolates between two values with six digits, so the result for large values is
+//! visibly wrong.
 
 use arrow::array::{ArrayRef, AsArray, Float64Array, RecordBatch};
 use arrow::compute::cast;

@@ -1,8 +1,9 @@
 //! Sums and averages that return an error instead of a wrong result.
 //!
-//! DataFusion adds up the values of a column in its own type, so a sum can wrap around without a word. Here, `sum` and `avg` work on wider
-//! values: 64-bit numbers are added as decimals of 38 digits, and large decimals as decimals of 76 digits. Only the result must fit its
-//! type. So an overflow does not depend on the order of the rows either.
+//! DataFusion adds up the values of a column in its own type, so a sum can wrap around without a
+//! word. Here, `sum` and `avg` work on wider values: 64-bit numbers are added as decimals of 38
+//! digits, and large decimals as decimals of 76 digits. Only the result must fit its type. So an
+//! overflow does not depend on the order of the rows either.
 
 use super::interval_sum::IntervalSum;
 use crate::forward::forward;
@@ -94,7 +95,8 @@ struct ExactSum {
 }
 
 impl ExactSum {
-    /// Calls `create` with arguments for wider values, if they are needed. Also returns the wider type and the type of the result.
+    /// Calls `create` with arguments for wider values, if they are needed. Also returns the wider
+    /// type and the type of the result.
     fn with_wider<T>(
         &self,
         args: AccumulatorArgs<'_>,

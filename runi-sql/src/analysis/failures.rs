@@ -1,5 +1,5 @@
-//! Finds operators and functions that fail for some values. The rows for which they fail are set aside, so the remaining rows show
-//! something about the values.
+//! Finds operators and functions that fail for some values. The rows for which they fail are set
+//! aside, so the remaining rows show something about the values.
 
 use crate::functions::checked::is_nonzero_literal;
 use crate::functions::json;
@@ -12,7 +12,8 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator};
 use runi_io::types::{from_arrow, widens};
 use runi_model::types::{DataType, TimeUnit};
 
-/// Functions that accept any value of their first argument, but not of the others: a text may not be a valid pattern, a number not a position.
+/// Functions that accept any value of their first argument, but not of the others: a text may not
+/// be a valid pattern, a number not a position.
 const STRICT_ABOUT_OTHERS: &[&str] = &[
     "array_element",
     "regexp_count",
@@ -23,10 +24,12 @@ const STRICT_ABOUT_OTHERS: &[&str] = &[
     "substr",
 ];
 
-/// The maximum length of an interval that can be added to a date of a contract, in months and in days.
+/// The maximum length of an interval that can be added to a date of a contract, in months and in
+/// days.
 const MAX_SHIFT: (i32, i32) = (100_000 * 12, 100_000 * 366);
 
-/// Whether an expression can fail for some values, if its parts do not. Its types must already be coerced.
+/// Whether an expression can fail for some values, if its parts do not. Its types must already be
+/// coerced.
 ///
 /// Results that are too large do not count, because they need megabytes in one cell.
 pub(super) fn can_fail(expr: &Expr, schema: &DFSchema) -> bool {
@@ -78,7 +81,8 @@ fn call_can_fail(function: &ScalarFunction, schema: &DFSchema) -> bool {
     }
 }
 
-/// Whether it is the same in all rows, so that the check of the whole expression has tried it, and not a negative number.
+/// Whether it is the same in all rows, so that the check of the whole expression has tried it, and
+/// not a negative number.
 fn is_accepted(argument: &Expr) -> bool {
     match argument {
         Expr::Literal(value, _) => {

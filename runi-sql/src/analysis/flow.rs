@@ -1,4 +1,5 @@
-//! Whether a `select` gives the same rows in the batches of a stream as in one batch. Unknown operators are rejected.
+//! Whether a `select` gives the same rows in the batches of a stream as in one batch. Unknown
+//! operators are rejected.
 
 use crate::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, resolve_query};
 use runi_model::ir::{EventTime, QueryNode, WindowKind};
@@ -69,8 +70,9 @@ fn rejected(why: impl Into<String>, help: impl Into<String>) -> UnboundedReason 
 
 fn unjoined(view: &str) -> UnboundedReason {
     let help = format!(
-        "join `{view}` itself with the rows of the window, and limit its time in both directions: `join {view} b on … and b.at between a.at and \
-         a.at + interval '10 minutes'`; only the rows of the window may lack a partner"
+        "join `{view}` itself with the rows of the window, and limit its time in both \
+         directions: `join {view} b on … and b.at between a.at and a.at + interval '10 \
+         minutes'`; only the rows of the window may lack a partner"
     );
     rejected(
         format!("`{view}` is a second stream, and all of its rows would have to be kept"),
@@ -103,7 +105,8 @@ impl FlowAnalysis<'_> {
         }
     }
 
-    /// Fails unless these roles tell windows apart. `what` names the operator, and `place` where the columns belong.
+    /// Fails unless these roles tell windows apart. `what` names the operator, and `place` where
+    /// the columns belong.
     fn bounded(
         &self,
         roles: impl Iterator<Item = Option<StreamColumnRole>>,
@@ -211,7 +214,8 @@ impl FlowAnalysis<'_> {
                 "the columns",
             )?,
             RelationKind::Limit(..) => {
-                let help = "keep the first rows of each window: `qualify row_number() over (partition by window_start order by …) <= 10`";
+                let help = "keep the first rows of each window: \
+                     `qualify row_number() over (partition by window_start order by …) <= 10`";
                 return Err(rejected("`limit` would need all rows of the stream", help));
             }
             _ => {}
@@ -275,7 +279,8 @@ impl FlowAnalysis<'_> {
         ]
         .concat();
 
-        // Whether the rows of a side are returned if they have no partner, or only once if they have several.
+        // Whether the rows of a side are returned if they have no partner, or only once if they
+        // have several.
         let keeps_left = !matches!(kind, JoinKind::Inner | JoinKind::Right);
         let keeps_right = matches!(kind, JoinKind::Right | JoinKind::Full);
 
@@ -329,7 +334,8 @@ impl FlowAnalysis<'_> {
         Ok(RelationFlow::Stream(roles))
     }
 
-    /// Finds the conditions that limit a time of the second stream in both directions. Its columns start at `first`.
+    /// Finds the conditions that limit a time of the second stream in both directions. Its columns
+    /// start at `first`.
     fn within_time(
         &mut self,
         view: &str,

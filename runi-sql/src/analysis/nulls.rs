@@ -1,9 +1,11 @@
-//! Null analysis: whether an expression can be null, and which columns cannot be null because of a condition.
+//! Null analysis: whether an expression can be null, and which columns cannot be null because of a
+//! condition.
 //!
-//! DataFusion assumes that most functions can return null, and does not consider conditions. Contracts need more precise results:
-//! `lower(x)` is not null if `x` is required.
+//! DataFusion assumes that most functions can return null, and does not consider conditions.
+//! Contracts need more precise results: `lower(x)` is not null if `x` is required.
 //!
-//! Columns are indices into the schema of the [`NullabilityScope`]. In case of doubt, the result is "can be null".
+//! Columns are indices into the schema of the [`NullabilityScope`]. In case of doubt, the result is
+//! "can be null".
 
 use crate::functions::json;
 use crate::functions::registry::{null_from_any_argument, null_only_from_arguments};

@@ -1,4 +1,5 @@
-//! Properties of expressions: whether they can fail, read the clock or are random, and which functions they call.
+//! Properties of expressions: whether they can fail, read the clock or are random, and which
+//! functions they call.
 
 use super::failures::can_fail;
 use crate::check::display::display;
@@ -15,7 +16,8 @@ pub(crate) struct ExprProperties {
     pub(crate) fallible: Option<String>,
     /// The columns that the parts read that can fail.
     pub(crate) fails_with: BTreeSet<String>,
-    /// Whether a function can return different values for the same row. Functions that read the clock do not count.
+    /// Whether a function can return different values for the same row. Functions that read the
+    /// clock do not count.
     pub(crate) volatile: bool,
     pub(crate) reads_clock: bool,
     /// The called functions, in lower case.

@@ -1,7 +1,8 @@
 //! Assertions on row counts, such as `valid(trades) + invalid(trades) = read(trades)`.
 //!
-//! The arguments of `read`, `valid`, `invalid` and `rows` are names of views, which are not valid in an expression. So these calls are
-//! replaced by numbers before planning: by zeros for a type check, by the row counts of the run for an evaluation.
+//! The arguments of `read`, `valid`, `invalid` and `rows` are names of views, which are not valid
+//! in an expression. So these calls are replaced by numbers before planning: by zeros for a type
+//! check, by the row counts of the run for an evaluation.
 
 use super::expr::{plan_expr, unknown_function};
 use crate::engine::DataFusionEngine;
@@ -79,8 +80,8 @@ pub(crate) fn type_assertion(
     }])
 }
 
-/// Evaluates an assertion. `count` returns the row count for a function (`read`, `valid`, `invalid` or `rows`) and a view. The result
-/// `None` is null, which means that the assertion fails.
+/// Evaluates an assertion. `count` returns the row count for a function (`read`, `valid`, `invalid`
+/// or `rows`) and a view. The result `None` is null, which means that the assertion fails.
 ///
 /// # Errors
 /// When the assertion has a type error, a row count is missing, or the evaluation fails.

@@ -11,7 +11,8 @@ use runi_io::source::{ColumnComparison, Comparator};
 use runi_model::sql::SqlBindings;
 
 impl DataFusionEngine {
-    /// Comparisons that are true for all rows for which `sql` is true. Other parts of the condition are left out.
+    /// Comparisons that are true for all rows for which `sql` is true. Other parts of the condition
+    /// are left out.
     pub fn comparisons(
         &self,
         sql: &str,

@@ -1,5 +1,5 @@
-//! Finds constants that cannot be computed, such as `factorial(100)` or `1 / 0`, and invalid options, such as `encode(name, 'x')`. They
-//! would make every run fail.
+//! Finds constants that cannot be computed, such as `factorial(100)` or `1 / 0`, and invalid
+//! options, such as `encode(name, 'x')`. They would make every run fail.
 
 use super::display::display;
 use super::trial::default_value;
@@ -21,7 +21,8 @@ use datafusion::physical_expr::create_physical_expr;
 use runi_model::sql::SqlError;
 use std::sync::Arc;
 
-/// Functions that accept all values of their other arguments, so that only a constant argument can make them fail in every row.
+/// Functions that accept all values of their other arguments, so that only a constant argument can
+/// make them fail in every row.
 const WITH_OPTIONS: [&str; 6] = [
     "date_bin",
     "date_part",
@@ -31,8 +32,8 @@ const WITH_OPTIONS: [&str; 6] = [
     "to_char",
 ];
 
-/// Adds an error for each largest part that is constant and cannot be computed, and for each invalid option of a function. The types must
-/// already be coerced.
+/// Adds an error for each largest part that is constant and cannot be computed, and for each
+/// invalid option of a function. The types must already be coerced.
 pub(crate) fn find_failing_constants(
     expr: &Expr,
     schema: &DFSchema,
@@ -95,7 +96,8 @@ pub(crate) fn find_failing_constants(
     });
 }
 
-/// Replaces the arguments of a function that are not constant. `None` if the function has no options.
+/// Replaces the arguments of a function that are not constant. `None` if the function has no
+/// options.
 fn with_example_values(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
     let Expr::ScalarFunction(function) = expr else {
         return None;
@@ -121,7 +123,8 @@ fn with_example_values(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
     )))
 }
 
-/// Whether the expression is constant. If not, adds its largest constant parts that are always evaluated.
+/// Whether the expression is constant. If not, adds its largest constant parts that are always
+/// evaluated.
 fn find_constants<'a>(expr: &'a Expr, constants: &mut Vec<&'a Expr>) -> bool {
     let mut is_constant = can_be_constant(expr);
     let (mut found, mut parts) = (Vec::new(), Vec::new());
@@ -172,7 +175,8 @@ fn is_lazy(expr: &Expr) -> bool {
     }
 }
 
-/// Whether this is a literal, possibly in casts. [`crate::rewrite::literals::find_invalid_casts`] checks these.
+/// Whether this is a literal, possibly in casts. [`crate::rewrite::literals::find_invalid_casts`]
+/// checks these.
 fn is_literal(expr: &Expr) -> bool {
     match expr {
         Expr::Literal(..) => true,

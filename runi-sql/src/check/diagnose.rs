@@ -1,7 +1,9 @@
-//! Finds the smallest parts of a `select` that have an error about types or subqueries, so that every error is reported at its exact position.
+//! Finds the smallest parts of a `select` that have an error about types or subqueries, so that
+//! every error is reported at its exact position.
 //!
-//! The planner stops at the first error and often does not say where it is. So each expression is planned alone, with the `from` of its
-//! `select`. This only happens after the planner has rejected the whole `select`.
+//! The planner stops at the first error and often does not say where it is. So each expression is
+//! planned alone, with the `from` of its `select`. This only happens after the planner has rejected
+//! the whole `select`.
 
 use super::one_row::one_row_help;
 use super::query::reject_unplannable;
@@ -165,9 +167,15 @@ impl QueryDiagnosis<'_> {
             }
             self.errors.push(SqlError {
                 kind: SqlErrorKind::Other,
-                message: format!("there is no output column {number}: the `select` has {}", count_columns(columns)),
+                message: format!(
+                    "there is no output column {number}: the `select` has {}",
+                    count_columns(columns)
+                ),
                 range: self.text.known_range(expr.span()),
-                help: Some(format!("a number in `{clause}` is the position of an output column, from 1; write the column's name instead")),
+                help: Some(format!(
+                    "a number in `{clause}` is the position of an output column, \
+                     from 1; write the column's name instead"
+                )),
             });
         }
     }
@@ -384,7 +392,8 @@ impl QueryDiagnosis<'_> {
     ) {
         let range = self.text.known_range(expr.span());
         for found in convert(error, self.text, KnownNames::default()) {
-            // Errors about names already have a position. Besides, a part that is planned alone does not see all names.
+            // Errors about names already have a position. Besides, a part that is planned alone
+            // does not see all names.
             if !needs_place(&found) {
                 continue;
             }
@@ -528,7 +537,8 @@ fn query_of(body: SetExpr, ctes: &[Cte]) -> ast::Query {
     }
 }
 
-/// Reduces a `select` to its `from` and its named windows, and sets the condition of every join to `true`.
+/// Reduces a `select` to its `from` and its named windows, and sets the condition of every join to
+/// `true`.
 fn without_clauses(select: &ast::Select) -> ast::Select {
     let mut select = select.clone();
     for join in select.from.iter_mut().flat_map(|table| &mut table.joins) {

@@ -6,7 +6,8 @@ use datafusion::logical_expr::expr::{Between, Case, InList, Like};
 use datafusion::logical_expr::{BinaryExpr, Expr};
 use runi_io::types::type_name;
 
-/// Formats an expression as SQL. It has the same meaning as the text of the user, but may be written in another way.
+/// Formats an expression as SQL. It has the same meaning as the text of the user, but may be
+/// written in another way.
 pub(crate) fn display(expr: &Expr) -> String {
     match expr {
         Expr::Cast(cast) => format!(

@@ -141,8 +141,8 @@ fn is_cast(ast: &ast::Expr) -> bool {
     }
 }
 
-/// Whether a part has the same arguments in every row, such as `regexp_like(name, '(')`. Such a part is evaluated before the first row, so
-/// it can make every run fail.
+/// Whether a part has the same arguments in every row, such as `regexp_like(name, '(')`. Such a
+/// part is evaluated before the first row, so it can make every run fail.
 fn has_constant_call(expr: &Expr) -> bool {
     use Operator::{RegexIMatch, RegexMatch, RegexNotIMatch, RegexNotMatch};
     let is_literal = |expr: &Expr| matches!(expr, Expr::Literal(..));
@@ -292,7 +292,8 @@ fn describe(
     })
 }
 
-/// The columns that an expression reads, and how they influence its value. If some are unknown, these are all columns.
+/// The columns that an expression reads, and how they influence its value. If some are unknown,
+/// these are all columns.
 fn reads(expr: &Expr, input: &RowInput) -> Vec<(String, Dependence)> {
     let lineage = PlanLineage::default().lineage_of(
         expr,
@@ -332,7 +333,8 @@ fn equals(expr: &Expr, input: &RowInput) -> Vec<(String, String)> {
     input.names.iter().zip(columns).flat_map(pairs).collect()
 }
 
-/// Finds everything that is not allowed in a row expression. It runs before planning, while all positions are known.
+/// Finds everything that is not allowed in a row expression. It runs before planning, while all
+/// positions are known.
 struct RowRules<'a> {
     text: &'a SqlText<'a>,
     functions: &'a FunctionCatalog,
@@ -428,7 +430,8 @@ pub(crate) fn unknown_function(
     }
 }
 
-/// Finds the smallest parts that cannot be planned, so that every error is reported at its exact position.
+/// Finds the smallest parts that cannot be planned, so that every error is reported at its exact
+/// position.
 fn diagnose(
     engine: &DataFusionEngine,
     ast: &ast::Expr,

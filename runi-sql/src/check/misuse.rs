@@ -1,5 +1,5 @@
-//! Finds aggregates, window functions and limits that are not allowed where they are. This runs before planning, while all positions are
-//! known.
+//! Finds aggregates, window functions and limits that are not allowed where they are. This runs
+//! before planning, while all positions are known.
 
 use crate::functions::registry::FunctionCatalog;
 use crate::messages::not_allowed;
@@ -11,7 +11,8 @@ use datafusion::sql::sqlparser::ast::{
 use runi_model::sql::{SqlError, SqlErrorKind};
 use std::ops::{ControlFlow, Range};
 
-/// Reports aggregates and window functions in the wrong clause of a `select`. Its subqueries are checked separately.
+/// Reports aggregates and window functions in the wrong clause of a `select`. Its subqueries are
+/// checked separately.
 pub(crate) fn misused_calls(
     select: &ast::Select,
     text: &SqlText<'_>,

@@ -4,7 +4,8 @@ use crate::parser::corrections::call;
 use crate::parser::text::SqlText;
 use datafusion::sql::sqlparser::ast::{self, GroupByExpr, SelectItem, SetExpr, Spanned};
 
-/// `works` tells whether an expression can run in place of the subquery, so that every suggestion does.
+/// `works` tells whether an expression can run in place of the subquery, so that every suggestion
+/// does.
 pub(crate) fn one_row_help(
     subquery: &ast::Expr,
     text: &SqlText<'_>,
@@ -52,7 +53,8 @@ pub(crate) fn one_row_help(
     };
     works_with(call(ast::Ident::new("max"), [item.clone()])).then(|| {
         format!(
-            "select one value, such as `max({written})` instead of `{written}`{also}, or use a join"
+            "select one value, such as `max({written})` instead of `{written}`{also}, or use a \
+             join"
         )
     })
 }

@@ -83,7 +83,8 @@ pub(crate) fn coerce_types(engine: &DataFusionEngine, plan: LogicalPlan) -> Resu
     analyzer.execute_and_check(plan, &engine.options, |_, _| {})
 }
 
-/// The planner stops at the first error about types or subqueries. This function finds all of them, with their positions.
+/// The planner stops at the first error about types or subqueries. This function finds all of them,
+/// with their positions.
 fn locate_type_errors(
     engine: &DataFusionEngine,
     errors: Vec<SqlError>,
@@ -109,7 +110,8 @@ fn locate_type_errors(
         .collect()
 }
 
-/// Rejects literals and other constants that are invalid for every row. Returns literals that a column is compared with but can never contain.
+/// Rejects literals and other constants that are invalid for every row. Returns literals that a
+/// column is compared with but can never contain.
 fn check_literals(
     plan: &LogicalPlan,
     text: &SqlText<'_>,
@@ -130,8 +132,9 @@ fn check_literals(
     }
 }
 
-/// Rejects queries without type errors that would fail in every run: because of an invalid literal, such as a pattern or a date, because of
-/// a correlated subquery that cannot be rewritten as a join, or because DataFusion does not support a part of it.
+/// Rejects queries without type errors that would fail in every run: because of an invalid literal,
+/// such as a pattern or a date, because of a correlated subquery that cannot be rewritten as a
+/// join, or because DataFusion does not support a part of it.
 pub(crate) fn reject_unplannable(
     plan: LogicalPlan,
     text: &SqlText<'_>,
@@ -146,7 +149,8 @@ pub(crate) fn reject_unplannable(
         selected_outer_column(&analyzed).map_err(|error| convert(&error, text, known))?
     {
         let message = format!(
-            "`{column}` is a column of the outer query, because the tables of the subquery have none with this name"
+            "`{column}` is a column of the outer query, because the tables of the subquery have \
+             none with this name"
         );
         return Err(vec![not_allowed(
             message,
@@ -180,7 +184,8 @@ pub(crate) fn reject_unplannable(
         let (message, help) = match unnest {
             Some(_) => (
                 "`unnest` in `from` accepts only a literal list, not a column",
-                "write `unnest(list)` among the selected columns, where it makes one row for each item",
+                "write `unnest(list)` among the selected columns, where it makes one row for \
+                 each item",
             ),
             None => (CORRELATED, USE_JOIN),
         };
@@ -193,7 +198,8 @@ pub(crate) fn reject_unplannable(
     try_out(&analyzed).map_err(|error| convert(&error, text, known))
 }
 
-/// The column in `x in (select column from …)` if it belongs to the outer query. This is nearly always a mistake.
+/// The column in `x in (select column from …)` if it belongs to the outer query. This is nearly
+/// always a mistake.
 fn selected_outer_column(plan: &LogicalPlan) -> Result<Option<String>> {
     let mut found = None;
     plan.apply_with_subqueries(|plan| {
@@ -340,7 +346,8 @@ fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<Sq
                 .map(|(equal, _)| equal)
                 .collect(),
             from: column.from.into_iter().collect(),
-            // If it is unknown which columns determine the rows, every output column may depend on unknown columns.
+            // If it is unknown which columns determine the rows, every output column may depend on
+            // unknown columns.
             certainty: column
                 .opaque
                 .or_else(|| lineage.opaque_rows.clone())
@@ -362,7 +369,8 @@ fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<Sq
     })
 }
 
-/// Finds everything that is not allowed in a `select`. It runs before planning, while all positions are known.
+/// Finds everything that is not allowed in a `select`. It runs before planning, while all positions
+/// are known.
 struct QueryRules<'a> {
     text: &'a SqlText<'a>,
     functions: &'a FunctionCatalog,
@@ -490,7 +498,8 @@ impl QueryRules<'_> {
         ));
     }
 
-    // The parser accepts the following clauses, but the planner ignores them, so the result would be wrong.
+    // The parser accepts the following clauses, but the planner ignores them, so the result would
+    // be wrong.
 
     fn reject_ignored_in_query(&mut self, query: &ast::Query) {
         let clauses = [

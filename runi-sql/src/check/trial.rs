@@ -1,7 +1,8 @@
 //! Finds `select`s that have no type errors but cannot run, by running them on one row.
 //!
-//! DataFusion rejects some of them only when it creates the operators, or when the first row arrives. Most `select`s use only parts that
-//! always run. They need no trial, so a check stays fast.
+//! DataFusion rejects some of them only when it creates the operators, or when the first row
+//! arrives. Most `select`s use only parts that always run. They need no trial, so a check stays
+//! fast.
 
 use crate::analysis::lineage::PlanLineage;
 use crate::execution::evaluate::RunClock;
@@ -31,7 +32,8 @@ const WINDOW_FUNCTIONS: [&str; 3] = ["row_number", "rank", "dense_rank"];
 /// The memory of a trial in bytes.
 const MEMORY: usize = 64 << 20;
 
-/// The name of the thread for trials. If it panics, the `select` is rejected, so nobody needs to see the panic.
+/// The name of the thread for trials. If it panics, the `select` is rejected, so nobody needs to
+/// see the panic.
 pub const TRIAL: &str = "trial";
 
 /// Returns an error if a `select` can never run. The plan must already be analyzed.
@@ -51,7 +53,8 @@ pub(crate) fn try_out(plan: &LogicalPlan) -> Result<()> {
 /// Runs the plan on a row that has null in all columns that allow it, or in none.
 fn try_with(plan: &LogicalPlan, nulls: bool) -> Result<()> {
     let plan = on_one_row(plan.clone(), nulls)?;
-    // A thread of its own, because the caller may already be inside of an asynchronous runtime, which cannot start another one.
+    // A thread of its own, because the caller may already be inside of an asynchronous runtime,
+    // which cannot start another one.
     let trial = std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
             .name(TRIAL.to_owned())
@@ -101,7 +104,8 @@ fn is_permanent(error: &DataFusionError) -> bool {
     )
 }
 
-/// Whether an error depends on the number of rows, such as a sum that is too large, or on the machine, such as a full disk.
+/// Whether an error depends on the number of rows, such as a sum that is too large, or on the
+/// machine, such as a full disk.
 fn depends_on_more(error: &DataFusionError) -> bool {
     use DataFusionError::{External, IoError, ResourcesExhausted};
     match error.find_root() {
@@ -113,16 +117,18 @@ fn depends_on_more(error: &DataFusionError) -> bool {
     }
 }
 
-/// Whether the plan has expressions that can fail for some values. An error of the trial then says nothing about other rows.
+/// Whether the plan has expressions that can fail for some values. An error of the trial then says
+/// nothing about other rows.
 fn can_fail(plan: &LogicalPlan) -> bool {
     let mut lineage = PlanLineage::default();
     lineage.trace_plan(plan);
     lineage.properties.fallible.is_some()
 }
 
-/// Lets the plan read one row from each view. It has default values, or `nulls` where a column allows them. Conditions would remove this row, and
-/// those without subqueries always run, so they are left out. A list has few items, because whoever checks a workspace may not know its
-/// authors, and `unnest(range(…))` can return any number of rows.
+/// Lets the plan read one row from each view. It has default values, or `nulls` where a column
+/// allows them. Conditions would remove this row, and those without subqueries always run, so they
+/// are left out. A list has few items, because whoever checks a workspace may not know its authors,
+/// and `unnest(range(…))` can return any number of rows.
 fn on_one_row(plan: LogicalPlan, nulls: bool) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| {
         if matches!(plan, LogicalPlan::Unnest(_)) {

@@ -1,7 +1,8 @@
 //! Rows that wait in memory keep only their own buffers.
 //!
-//! Joins, sorts and aggregates return many batches that share the buffers of all their texts. The operators of DataFusion that collect or
-//! queue batches count these buffers once for each batch. They would soon reach the memory limit.
+//! Joins, sorts and aggregates return many batches that share the buffers of all their texts. The
+//! operators of DataFusion that collect or queue batches count these buffers once for each batch.
+//! They would soon reach the memory limit.
 
 use super::node_rule::RewrittenNode;
 use super::wrapped::{ExecOverride, WrapperExec};
@@ -21,7 +22,8 @@ use datafusion::physical_plan::{ExecutionPlan, replace_children_if_necessary};
 use futures::StreamExt;
 use std::sync::Arc;
 
-/// Compacts the inputs of operators that collect or queue batches. It runs when the plan is complete.
+/// Compacts the inputs of operators that collect or queue batches. It runs when the plan is
+/// complete.
 pub(super) fn compact_inputs(plan: Arc<dyn ExecutionPlan>) -> Result<RewrittenNode> {
     let collects = is_join(&plan)
         || plan.is::<SortExec>()

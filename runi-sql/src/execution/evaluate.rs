@@ -97,7 +97,8 @@ pub struct CompiledExpr {
     size_limits: SizeLimits,
 }
 
-/// Plans an expression, coerces types and folds constants. The result shows what it compares, but is not for evaluation.
+/// Plans an expression, coerces types and folds constants. The result shows what it compares, but
+/// is not for evaluation.
 pub(crate) fn planned(
     engine: &DataFusionEngine,
     ast: ast::Expr,
@@ -109,8 +110,8 @@ pub(crate) fn planned(
     GuardedSimplifier::new(&schema, &evaluation.options, evaluation.clock.0).simplify(expr)
 }
 
-/// Plans an expression, coerces types, folds constants and replaces arithmetic by checked arithmetic. If `wanted` is given, the values are
-/// cast to it.
+/// Plans an expression, coerces types, folds constants and replaces arithmetic by checked
+/// arithmetic. If `wanted` is given, the values are cast to it.
 pub(crate) fn compile(
     engine: &DataFusionEngine,
     sql: &str,
@@ -137,8 +138,8 @@ pub(crate) fn compile(
     let expr = GuardedSimplifier::new(&df_schema, options, clock.0)
         .simplify(expr)
         .map_err(failed)?;
-    // Simplifying can change the type: `round(x, 1)` of a decimal has another type after its `1` is folded. The result must have the type
-    // that was checked.
+    // Simplifying can change the type: `round(x, 1)` of a decimal has another type after its `1` is
+    // folded. The result must have the type that was checked.
     let expr = expr.cast_to(&data_type, &df_schema).map_err(failed)?;
 
     let fallible = can_fail(&expr, &df_schema);
@@ -199,8 +200,9 @@ impl CompiledExpr {
     /// Returns one value per row.
     ///
     /// # Errors
-    /// When a cast fails, or at an overflow or a division by zero, in any row of the batch. The message contains no values, because they
-    /// may be sensitive. [`QueryError::Plugin`] is not the fault of a row.
+    /// When a cast fails, or at an overflow or a division by zero, in any row of the batch. The
+    /// message contains no values, because they may be sensitive. [`QueryError::Plugin`] is not the
+    /// fault of a row.
     pub fn evaluate(&self, batch: &RecordBatch) -> Result<ArrayRef, QueryError> {
         let values = self
             .physical
@@ -283,7 +285,8 @@ pub(crate) fn evaluation_message(error: &DataFusionError) -> String {
     }
 }
 
-/// The type in `Cannot cast string 'x' to value of Int32 type` or `value of 300 is out of range Int8`.
+/// The type in `Cannot cast string 'x' to value of Int32 type` or
+/// `value of 300 is out of range Int8`.
 fn cast_target(message: &str) -> Option<&str> {
     let (_, target) = message
         .rsplit_once(" to value of ")
@@ -291,7 +294,8 @@ fn cast_target(message: &str) -> Option<&str> {
     Some(target.trim_end_matches(" type").trim_end())
 }
 
-/// Translates the message of a function to one without values. Functions can write values anywhere into their messages.
+/// Translates the message of a function to one without values. Functions can write values anywhere
+/// into their messages.
 fn function_message(message: &str) -> String {
     let contains = |words: &[&str]| {
         words
@@ -301,7 +305,9 @@ fn function_message(message: &str) -> String {
     if contains(&["divide by zero", "division by zero"]) {
         "division by zero".to_owned()
     } else if contains(&["returned more than one row"]) {
-        "a subquery returned more than one row, where only one is allowed; use an aggregate such as `max(…)`, or a join".to_owned()
+        "a subquery returned more than one row, where only one is allowed; use an aggregate such \
+         as `max(…)`, or a join"
+            .to_owned()
     } else if contains(&["square root"]) {
         "the square root of a negative number".to_owned()
     } else if contains(&["negative count not allowed"]) {

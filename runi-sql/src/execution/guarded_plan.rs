@@ -1,6 +1,8 @@
-//! Makes sure that conditions of a `select` protect each other: `where b <> 0 and a / b > 1` never fails.
+//! Makes sure that conditions of a `select` protect each other: `where b <> 0 and a / b > 1` never
+//! fails.
 //!
-//! The optimizer moves, merges and reorders conditions. So [`GuardingPlanner`] guards them after the last optimization.
+//! The optimizer moves, merges and reorders conditions. So [`GuardingPlanner`] guards them after
+//! the last optimization.
 
 use crate::planner::{recompute_schemas, rewrite_expressions};
 use crate::rewrite::guarded::{can_fail, guard};

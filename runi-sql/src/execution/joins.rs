@@ -1,9 +1,11 @@
 //! Joins that exceed the memory limit.
 //!
-//! * `HashJoinExec` cannot spill to disk, so [`spill_large_joins`] replaces it if its hash table will probably be too large.
-//! * `NestedLoopJoinExec` loads its left input. If this input does not fit into memory, the join reads it again in parts. Its result is then
-//!   exact only for inner joins, and for unmatched rows of the left side if the right side has one partition. [`load_unmatched`] and
-//!   [`guard_loops`] prepare large joins for that, and let the others fail instead of returning wrong rows.
+//! * `HashJoinExec` cannot spill to disk, so [`spill_large_joins`] replaces it if its hash table
+//!   will probably be too large.
+//! * `NestedLoopJoinExec` loads its left input. If this input does not fit into memory, the join
+//!   reads it again in parts. Its result is then exact only for inner joins, and for unmatched rows
+//!   of the left side if the right side has one partition. [`load_unmatched`] and [`guard_loops`]
+//!   prepare large joins for that, and let the others fail instead of returning wrong rows.
 
 use super::compact_inputs::compact_inputs;
 use super::lazy_columns::PushSafeProjections;
@@ -31,7 +33,8 @@ pub(crate) fn physical_rules(
     memory: Option<usize>,
 ) -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
     let mut rules = PhysicalOptimizer::new().rules;
-    // This rule moves conditions below joins, where they could fail. `guarded_joins` has already moved the others.
+    // This rule moves conditions below joins, where they could fail. `guarded_joins` has already
+    // moved the others.
     rules.retain(|rule| rule.name() != "FilterPushdown");
     for rule in rules
         .iter_mut()
@@ -115,8 +118,8 @@ fn load_unmatched(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<Rewritt
     }
 }
 
-/// Decides for each join whether it can read its left input again. It runs when the partitions of all inputs are known.
-/// `loaded` is as in [`load_unmatched`].
+/// Decides for each join whether it can read its left input again. It runs when the partitions of
+/// all inputs are known. `loaded` is as in [`load_unmatched`].
 fn guard_loops(plan: Arc<dyn ExecutionPlan>, loaded: usize) -> Result<RewrittenNode> {
     let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() else {
         return Ok(Transformed::no(plan));

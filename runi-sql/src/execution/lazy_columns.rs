@@ -1,4 +1,5 @@
-//! Selected columns are computed only for rows that satisfy the conditions: `select a / b … where b <> 0` never fails.
+//! Selected columns are computed only for rows that satisfy the conditions:
+//! `select a / b … where b <> 0` never fails.
 //!
 //! DataFusion moves the computation below a filter if fewer columns remain then.
 

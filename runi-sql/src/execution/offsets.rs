@@ -1,6 +1,7 @@
 //! `order by … offset n` in a sub-query, whose rows need no order afterwards.
 //!
-//! DataFusion then removes the sort and keeps the offset, so that other rows are skipped (apache/datafusion#23534).
+//! DataFusion then removes the sort and keeps the offset, so that other rows are skipped
+//! (apache/datafusion#23534).
 
 use super::node_rule::RewrittenNode;
 use datafusion::common::Result;
@@ -13,7 +14,8 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{ExecutionPlan, replace_children_if_necessary};
 use std::sync::Arc;
 
-/// Marks the sorts below an offset as required. It runs before the rule that removes sorts; `OutputRequirements` removes the marks.
+/// Marks the sorts below an offset as required. It runs before the rule that removes sorts;
+/// `OutputRequirements` removes the marks.
 pub(super) fn keep_sorts(plan: Arc<dyn ExecutionPlan>) -> Result<RewrittenNode> {
     match plan.downcast_ref::<GlobalLimitExec>() {
         Some(limit) if limit.skip() > 0 => {

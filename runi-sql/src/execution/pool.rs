@@ -1,10 +1,12 @@
-//! The memory pool of one run, shared by operators that can spill to disk and operators that cannot.
+//! The memory pool of one run, shared by operators that can spill to disk and operators that
+//! cannot.
 //!
-//! Operators that can spill share one half equally. The other half is for operators that cannot spill, such as the one that merges spilled
-//! data. Without this reserve, a merge would fail when the other operators use all memory.
+//! Operators that can spill share one half equally. The other half is for operators that cannot
+//! spill, such as the one that merges spilled data. Without this reserve, a merge would fail when
+//! the other operators use all memory.
 //!
-//! In a large query, the share of an operator can be smaller than one batch. So an operator that has no memory gets what it needs, if any is
-//! left.
+//! In a large query, the share of an operator can be smaller than one batch. So an operator that
+//! has no memory gets what it needs, if any is left.
 
 use datafusion::common::{Result, resources_datafusion_err};
 use datafusion::execution::memory_pool::{

@@ -45,8 +45,8 @@ pub struct SessionOptions {
     /// The number of partitions that run in parallel; 0 means one per core.
     pub target_partitions: usize,
     pub batch_size: usize,
-    /// The memory limit in bytes; `None` means no limit. Joins, sorts and aggregates spill to disk when they reach it, and the maximum size
-    /// of values depends on it.
+    /// The memory limit in bytes; `None` means no limit. Joins, sorts and aggregates spill to disk
+    /// when they reach it, and the maximum size of values depends on it.
     pub memory_limit: Option<usize>,
     /// The directory for spilled data; `None` means the temporary directory of the system.
     pub spill_directory: Option<PathBuf>,
@@ -86,7 +86,8 @@ impl QuerySession {
         )
     }
 
-    /// The same with the clock, the sizes of values and the plugins that the expressions of a run have.
+    /// The same with the clock, the sizes of values and the plugins that the expressions of a run
+    /// have.
     pub fn for_run(
         evaluation: &EvaluationContext,
         options: &SessionOptions,
@@ -98,8 +99,8 @@ impl QuerySession {
             config = config.with_target_partitions(options.target_partitions);
         }
 
-        // Nearly all rows satisfy their contract. With its default estimate of 20 %, DataFusion would build hash tables from the large side
-        // of a join.
+        // Nearly all rows satisfy their contract. With its default estimate of 20 %, DataFusion
+        // would build hash tables from the large side of a join.
         config.options_mut().optimizer.default_filter_selectivity = 99;
         // The guards of columns that can fail change whether these can be null.
         config
@@ -107,8 +108,9 @@ impl QuerySession {
             .execution
             .skip_physical_aggregate_schema_check = true;
 
-        // If one side of a join is small, DataFusion reads it first and streams the other side. To partition both sides instead, it would
-        // copy every row of the large side once more, and rows would accumulate before the slower partitions.
+        // If one side of a join is small, DataFusion reads it first and streams the other side. To
+        // partition both sides instead, it would copy every row of the large side once more, and
+        // rows would accumulate before the slower partitions.
         let small = options.memory_limit.unwrap_or(1 << 30) / 8;
         config
             .options_mut()
@@ -194,8 +196,8 @@ impl QuerySession {
         planning(|| block_on(self.state.create_physical_plan(plan)))
     }
 
-    /// Plans a `select` that reads the given tables. The query runs when the returned frame is executed with `execute_stream` or
-    /// `execute_stream_partitioned`.
+    /// Plans a `select` that reads the given tables. The query runs when the returned frame is
+    /// executed with `execute_stream` or `execute_stream_partitioned`.
     ///
     /// # Errors
     /// When the SQL is invalid for these tables.
@@ -220,7 +222,8 @@ impl QuerySession {
         })
     }
 
-    /// Converts an error of an execution. The message contains no values, because they may be sensitive.
+    /// Converts an error of an execution. The message contains no values, because they may be
+    /// sensitive.
     #[must_use]
     pub fn failure(stage: &str, error: &DataFusionError) -> QueryError {
         if let Some(error) = plugin_error(error) {
@@ -246,7 +249,8 @@ fn planning<T>(plan: impl FnOnce() -> Result<T, DataFusionError>) -> Result<T, D
         .unwrap_or_else(|_| internal_err!("the planner panicked"))
 }
 
-/// Casts the columns that have another Arrow layout than all batches of the engine. Some functions return such columns.
+/// Casts the columns that have another Arrow layout than all batches of the engine. Some functions
+/// return such columns.
 fn with_canonical_layout(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
     if plan
         .schema()

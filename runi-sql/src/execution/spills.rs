@@ -1,4 +1,5 @@
-//! The files of joins, sorts and aggregates that need more memory than a run may use. They are encrypted.
+//! The files of joins, sorts and aggregates that need more memory than a run may use. They are
+//! encrypted.
 
 use bytes::Bytes;
 use datafusion::common::DataFusionError;

@@ -1,8 +1,10 @@
 //! Plans for which DataFusion knows too much about the order of the rows.
 //!
-//! - The null rows of an outer join and the totals of grouping sets have null in columns that were constant before. DataFusion still treats
-//!   them as constant. It would not sort or partition by them, so windows and limits would return wrong rows (apache/datafusion#16965).
-//! - A column that is constant in each part of a union can have a different value in each of them. DataFusion does not always sort by it.
+//! - The null rows of an outer join and the totals of grouping sets have null in columns that were
+//!   constant before. DataFusion still treats them as constant. It would not sort or partition by
+//!   them, so windows and limits would return wrong rows (apache/datafusion#16965).
+//! - A column that is constant in each part of a union can have a different value in each of them.
+//!   DataFusion does not always sort by it.
 
 use super::node_rule::RewrittenNode;
 use super::wrapped::{ExecOverride, WrapperExec};
@@ -17,7 +19,8 @@ use datafusion::physical_plan::{
 };
 use std::sync::Arc;
 
-/// Hides constant columns from operators that add rows with other values. It must be the first rule that uses the order.
+/// Hides constant columns from operators that add rows with other values. It must be the first rule
+/// that uses the order.
 pub(super) fn hide_constants(plan: Arc<dyn ExecutionPlan>) -> Result<RewrittenNode> {
     let hide = |input: &Arc<dyn ExecutionPlan>, differs: bool| {
         let has_constants = differs && !input.equivalence_properties().constants().is_empty();

@@ -1,4 +1,5 @@
-//! Operators that return the rows of another operator, but change its behaviour or what the optimizer knows about it.
+//! Operators that return the rows of another operator, but change its behaviour or what the
+//! optimizer knows about it.
 
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, Statistics, internal_err};

@@ -1,8 +1,9 @@
 //! Memory limits for functions whose results can be much larger than their arguments.
 //!
-//! `repeat(name, 1000000000)` could use all memory in one call, before the memory pool can reject it. So these functions are wrapped: the
-//! size of each result is computed or estimated before the function runs. A value above its limit in [`SizeLimits`] is an error of its row,
-//! like a failed cast. If only the values of a batch together exceed the limit, the run fails.
+//! `repeat(name, 1000000000)` could use all memory in one call, before the memory pool can reject
+//! it. So these functions are wrapped: the size of each result is computed or estimated before the
+//! function runs. A value above its limit in [`SizeLimits`] is an error of its row, like a failed
+//! cast. If only the values of a batch together exceed the limit, the run fails.
 
 use super::result_sizes::{ArgumentSizes, CallArguments, SizeFormula, measure};
 use super::shared::{all_scalar, columnar, map_values, strict_field};
@@ -70,7 +71,8 @@ pub(crate) fn concatenation() -> Arc<ScalarUDF> {
     Arc::clone(&FUNCTION)
 }
 
-/// A function with memory limits. It does not implement `simplify`, because the simplified expression would have no limits.
+/// A function with memory limits. It does not implement `simplify`, because the simplified
+/// expression would have no limits.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct BoundedFunction {
     inner: Arc<ScalarUDF>,
@@ -191,8 +193,8 @@ impl BoundedFunction {
     }
 }
 
-/// Replaces negative widths by 0, which also gives an empty text. DataFusion reserves memory for the sum of the widths in a batch, and
-/// panics if it is negative.
+/// Replaces negative widths by 0, which also gives an empty text. DataFusion reserves memory for
+/// the sum of the widths in a batch, and panics if it is negative.
 fn without_negative(widths: &ColumnarValue) -> Result<ColumnarValue> {
     map_values(widths, |widths| {
         let widths = cast(widths, &ArrowType::Int64)?;

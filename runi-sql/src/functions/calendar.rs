@@ -1,7 +1,7 @@
 //! `date_trunc`, `date_bin` and `to_timestamp` for all years.
 //!
-//! DataFusion computes them in nanoseconds, which only reach from 1677 to 2262. Beyond, it returns null or an error. These functions
-//! compute the other years themselves.
+//! DataFusion computes them in nanoseconds, which only reach from 1677 to 2262. Beyond, it returns
+//! null or an error. These functions compute the other years themselves.
 
 use super::local_time::{
     LocalTimeError, in_unit, offset_at, offsets_of, parse_zone, per_second, subtract,
@@ -180,7 +180,8 @@ impl AllYears {
                             b
                         }
                     }
-                    // Clocks were put forward at the start of the day. The offset of the day before leads to the first time that exists.
+                    // Clocks were put forward at the start of the day. The offset of the day before
+                    // leads to the first time that exists.
                     LocalResult::None => offset_at(
                         subtract(local, before, per_second)?.saturating_sub(86_400 * per_second),
                         zone,
@@ -209,7 +210,8 @@ impl AllYears {
         }
 
         let era = ERA_SECONDS * per_second(unit);
-        // The remainder is a time between 1970 and 2370. Those after 2170 move back by another 400 years.
+        // The remainder is a time between 1970 and 2370. Those after 2170 move back by another 400
+        // years.
         let within = |time: i64| {
             if time.rem_euclid(era) < era / 2 {
                 time.rem_euclid(era)

@@ -1,8 +1,8 @@
 //! Arithmetic that returns an error instead of a wrong result.
 //!
-//! In DataFusion, `+`, `-` and `*` wrap around on integers, and `/` on floats returns infinity for a division by zero. In Runi, an overflow
-//! or a division by zero is an error of its row. So these operators are replaced by functions that use Arrow's checked kernels, after type
-//! coercion.
+//! In DataFusion, `+`, `-` and `*` wrap around on integers, and `/` on floats returns infinity for
+//! a division by zero. In Runi, an overflow or a division by zero is an error of its row. So these
+//! operators are replaced by functions that use Arrow's checked kernels, after type coercion.
 
 use super::bounded::concatenation;
 use super::decimal_texts::accept_exponents;
@@ -26,11 +26,12 @@ use std::fmt::Write;
 use std::iter::zip;
 use std::sync::Arc;
 
-/// The largest precision of a 128-bit decimal. If a result type has this precision, its digits may not be enough for all results.
+/// The largest precision of a 128-bit decimal. If a result type has this precision, its digits may
+/// not be enough for all results.
 const PRECISION_MAX: u8 = 38;
 
-/// Replaces operators and casts that could return a wrong result, and `||`, whose results have a size limit. The types must already be
-/// coerced.
+/// Replaces operators and casts that could return a wrong result, and `||`, whose results have a
+/// size limit. The types must already be coerced.
 pub(crate) fn check_arithmetic(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     // Top down, so that a chain is replaced as a whole.
     expr.transform_down(|expr| match expr {
@@ -73,8 +74,8 @@ fn call(function: Arc<ScalarUDF>, args: Vec<Expr>) -> Expr {
     Expr::ScalarFunction(ScalarFunction::new_udf(function, args))
 }
 
-/// Casts each key in `map['key']` to the key type of the map, because DataFusion compares them without a cast. The `bool` says whether a
-/// key changed.
+/// Casts each key in `map['key']` to the key type of the map, because DataFusion compares them
+/// without a cast. The `bool` says whether a key changed.
 fn typed_keys(mut args: Vec<Expr>, schema: &DFSchema) -> Result<(Vec<Expr>, bool)> {
     let Some((base, keys)) = args.split_first_mut() else {
         return Ok((args, false));
@@ -154,8 +155,8 @@ fn replacement(
     Ok(is_arithmetic.then_some(OperatorReplacement::Arithmetic))
 }
 
-/// Replaces `a + b - c` by one function. Nested functions would need cubic time, because DataFusion computes the names of all levels again
-/// at each level.
+/// Replaces `a + b - c` by one function. Nested functions would need cubic time, because DataFusion
+/// computes the names of all levels again at each level.
 fn replace_chain(
     last: BinaryExpr,
     replaced: OperatorReplacement,
@@ -277,7 +278,8 @@ fn compute(op: Operator, left: &dyn Datum, right: &dyn Datum) -> Result<ArrayRef
     }
 }
 
-/// Returns an overflow if a decimal has more digits than its type allows. Arrow only checks for an overflow of the 128 bits.
+/// Returns an overflow if a decimal has more digits than its type allows. Arrow only checks for an
+/// overflow of the 128 bits.
 fn within_precision(values: ArrayRef) -> Result<ArrayRef, ArrowError> {
     if let Some(decimals) = values.as_primitive_opt::<Decimal128Type>() {
         decimals

@@ -1,4 +1,5 @@
-//! `cast('1e2' as decimal(10, 2))`. DataFusion rejects the exponent, although it reads `1e2` from a file.
+//! `cast('1e2' as decimal(10, 2))`. DataFusion rejects the exponent, although it reads `1e2` from a
+//! file.
 
 use super::shared::conversion;
 use arrow::array::{ArrayRef, AsArray, StringViewArray};
@@ -15,7 +16,8 @@ pub(crate) const WITHOUT_EXPONENT: &str = "without_exponent";
 /// A decimal has at most 76 digits.
 const EXPONENT_MAX: i64 = 76;
 
-/// Lets a cast from text to a decimal accept an exponent. It runs after the other rules for types, because they do not know its function.
+/// Lets a cast from text to a decimal accept an exponent. It runs after the other rules for types,
+/// because they do not know its function.
 pub(crate) fn accept_exponents(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     static FUNCTION: LazyLock<ScalarUDF> =
         LazyLock::new(|| conversion(WITHOUT_EXPONENT, ArrowType::Utf8View, convert));

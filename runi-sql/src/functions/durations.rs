@@ -1,7 +1,8 @@
-//! The difference of two timestamps as an interval with days, hours, minutes and seconds, as in PostgreSQL.
+//! The difference of two timestamps as an interval with days, hours, minutes and seconds, as in
+//! PostgreSQL.
 //!
-//! DataFusion returns a number of microseconds. Its conversion to an interval has no days, and the parts of the number are totals: the minutes
-//! of three hours would be 180.
+//! DataFusion returns a number of microseconds. Its conversion to an interval has no days, and the
+//! parts of the number are totals: the minutes of three hours would be 180.
 
 use super::shared::conversion;
 use arrow::array::{ArrayRef, AsArray, IntervalMonthDayNanoArray};

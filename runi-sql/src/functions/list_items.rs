@@ -1,6 +1,7 @@
 //! `array_remove` and `array_replace` for all equal items, as in PostgreSQL.
 //!
-//! DataFusion's functions with these names only change the first item, and return null for the list if they look for a null.
+//! DataFusion's functions with these names only change the first item, and return null for the list
+//! if they look for a null.
 
 use super::shared::{all_scalar, columnar};
 use crate::forward::forward;

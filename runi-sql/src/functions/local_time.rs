@@ -1,9 +1,10 @@
 //! Conversions between instants and local times.
 //!
-//! DataFusion converts many times through nanoseconds, which end in the year 2262. These functions work in the unit of the value.
+//! DataFusion converts many times through nanoseconds, which end in the year 2262. These functions
+//! work in the unit of the value.
 //!
-//! When clocks are put back, some local times occur twice. [`at_time_zone`] returns an error for them, unless the call says which one it
-//! means.
+//! When clocks are put back, some local times occur twice. [`at_time_zone`] returns an error for
+//! them, unless the call says which one it means.
 
 use super::shared::columnar;
 use crate::messages::rejected;
@@ -30,7 +31,8 @@ pub(crate) const AT_TIME_ZONE: &str = "at_time_zone";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LocalTimeError {
     #[error(
-        "a local time occurs twice in its time zone, because clocks were put back; write `at_time_zone(…, '…', 'earlier')` or `'later'`"
+        "a local time occurs twice in its time zone, because clocks were put back; write \
+         `at_time_zone(…, '…', 'earlier')` or `'later'`"
     )]
     Twice,
     #[error("a local time never occurs in its time zone, because clocks were put forward")]
@@ -93,7 +95,8 @@ pub(super) fn offset_at(instant: i64, zone: Tz, per_second: i64) -> Result<i32, 
         .local_minus_utc())
 }
 
-/// The possible differences to UTC at a local time, in seconds. The first one belongs to the earlier instant.
+/// The possible differences to UTC at a local time, in seconds. The first one belongs to the
+/// earlier instant.
 pub(super) fn offsets_of(
     local: i64,
     zone: Tz,
@@ -260,7 +263,8 @@ pub(super) fn in_unit(
     Ok(cast(&converted, ty)?)
 }
 
-/// Lets `cast(… as timestamp)` return the local time of an instant. DataFusion would return the time in UTC.
+/// Lets `cast(… as timestamp)` return the local time of an instant. DataFusion would return the
+/// time in UTC.
 pub(crate) fn cast_to_local(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let (inner, to) = match &expr {
         Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {

@@ -1,7 +1,9 @@
 //! `regexp_replace` and `regexp_match` as in PostgreSQL.
 //!
-//! - DataFusion passes the replacement to a library for which `$usd` is the name of a group, and `\10` the tenth one.
-//! - It leaves out the groups without a match, so that `regexp_match(…)[3]` is another group than the third.
+//! - DataFusion passes the replacement to a library for which `$usd` is the name of a group, and
+//!   `\10` the tenth one.
+//! - It leaves out the groups without a match, so that `regexp_match(…)[3]` is another group than
+//!   the third.
 
 use super::shared::{all_scalar, columnar, map_values};
 use crate::forward::forward;
@@ -92,7 +94,8 @@ fn map_texts(texts: &ColumnarValue, convert: impl Fn(&str) -> String) -> Result<
     })
 }
 
-/// Converts a replacement to the syntax of the library: `\1` is a group, `\&` and `\0` are the whole match, `\\` is a backslash, and everything else is text.
+/// Converts a replacement to the syntax of the library: `\1` is a group, `\&` and `\0` are the
+/// whole match, `\\` is a backslash, and everything else is text.
 fn rust_groups(replacement: &str) -> String {
     let mut converted = String::with_capacity(replacement.len());
     let mut chars = replacement.chars().peekable();
@@ -115,7 +118,8 @@ fn rust_groups(replacement: &str) -> String {
             }
             _ => {
                 converted.push(next);
-                // DataFusion would take the backslash and a digit for a group. No group has an empty name.
+                // DataFusion would take the backslash and a digit for a group. No group has an
+                // empty name.
                 if next == '\\' && chars.peek().is_some_and(char::is_ascii_digit) {
                     converted.push_str("${}");
                 }

@@ -1,7 +1,7 @@
 //! The functions that SQL can call, and their properties.
 //!
-//! These are the functions of DataFusion, except `version()`. `now()` returns the start of the run, and functions with large results have
-//! memory limits (see `bounded`).
+//! These are the functions of DataFusion, except `version()`. `now()` returns the start of the run,
+//! and functions with large results have memory limits (see `bounded`).
 
 use super::bounded::{CONCAT, bounded};
 use super::calendar::with_all_years;
@@ -99,7 +99,8 @@ const TOTAL: &[&str] = &[
     "upper",
 ];
 
-/// Other functions that accept all values. They can return null for arguments that are not null, or a value for null arguments.
+/// Other functions that accept all values. They can return null for arguments that are not null, or
+/// a value for null arguments.
 const NEVER_FAIL: &[&str] = &[
     "array_element",
     "array_has",
@@ -144,7 +145,8 @@ const CLOCK: &[&str] = &[
     "today",
 ];
 
-/// Returns one row for each item of a list. The planner handles it, so it is not in the list of functions.
+/// Returns one row for each item of a list. The planner handles it, so it is not in the list of
+/// functions.
 pub(crate) const UNNEST: &str = "unnest";
 
 pub(crate) fn null_only_from_arguments(name: &str) -> bool {
@@ -155,7 +157,8 @@ pub(crate) fn null_from_any_argument(function: &ScalarUDF) -> bool {
     function.is_strict() || TOTAL.contains(&function.name())
 }
 
-/// Whether a function accepts all values of its arguments. Unknown functions are assumed not to. See also `failures`, which has exceptions.
+/// Whether a function accepts all values of its arguments. Unknown functions are assumed not to.
+/// See also `failures`, which has exceptions.
 pub(crate) fn never_fails(name: &str) -> bool {
     TOTAL.contains(&name)
         || NEVER_FAIL.contains(&name)
@@ -228,7 +231,8 @@ impl Default for FunctionCatalog {
 }
 
 impl FunctionCatalog {
-    /// Adds a function or a step of a plugin. Returns false if its name is taken, because the analyses know functions by their names.
+    /// Adds a function or a step of a plugin. Returns false if its name is taken, because the
+    /// analyses know functions by their names.
     pub(crate) fn add(&mut self, function: &PluginFunction) -> bool {
         let name = &function.name;
         let is_free =
@@ -273,7 +277,8 @@ impl FunctionCatalog {
             .filter(|usage| !usage.is_empty())
     }
 
-    /// At most five similar names, most similar first. With `row`, only functions that are allowed in row expressions.
+    /// At most five similar names, most similar first. With `row`, only functions that are allowed
+    /// in row expressions.
     pub(crate) fn similar(&self, name: &str, row: bool) -> Vec<String> {
         let mut names: Vec<&String> = self
             .scalar
@@ -306,7 +311,8 @@ fn by_name<T>(
     map
 }
 
-/// `now()` returns the start of the run in microseconds, like a `timestamp` in a contract. DataFusion's own `now()` returns nanoseconds.
+/// `now()` returns the start of the run in microseconds, like a `timestamp` in a contract.
+/// DataFusion's own `now()` returns nanoseconds.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct NowFunction {
     signature: Signature,

@@ -29,11 +29,14 @@ pub(crate) enum SizeFormula {
     Sum,
     /// Each occurrence of a text is replaced by another text.
     Replace,
-    /// Each match of a pattern is replaced by a text. Before the function runs, only an upper limit is known.
+    /// Each match of a pattern is replaced by a text. Before the function runs, only an upper limit
+    /// is known.
     ReplacePattern,
-    /// Each character of one text is compared with each of the other. The results are small, but 64 comparisons take the time of a byte.
+    /// Each character of one text is compared with each of the other. The results are small, but 64
+    /// comparisons take the time of a byte.
     Pairs,
-    /// Each result is about as long as the text. Only a batch can be too large, because many texts can share their memory.
+    /// Each result is about as long as the text. Only a batch can be too large, because many texts
+    /// can share their memory.
     Copy,
 }
 
@@ -121,8 +124,8 @@ impl<'a> CallArguments<'a> {
             }
             SizeFormula::ReplacePattern => {
                 let (text, to) = (length(0), length(2));
-                // There are at most `text + 1` matches. Each one adds the replacement once, and the groups that it captures are part of the
-                // text.
+                // There are at most `text + 1` matches. Each one adds the replacement once, and the
+                // groups that it captures are part of the text.
                 (text + 1).saturating_mul(to + 1)
             }
             SizeFormula::Pairs => length(0).saturating_mul(length(1)) / 64,

@@ -55,7 +55,8 @@ pub(super) fn strict_field(
     )))
 }
 
-/// A function that converts its one argument to the type `result`. Its name must be unique, because it identifies the function.
+/// A function that converts its one argument to the type `result`. Its name must be unique, because
+/// it identifies the function.
 pub(super) fn conversion(
     name: &'static str,
     result: ArrowType,

@@ -1,4 +1,5 @@
-//! Size limits for values, derived from the memory limit of the run. DataFusion passes them to functions as part of its configuration.
+//! Size limits for values, derived from the memory limit of the run. DataFusion passes them to
+//! functions as part of its configuration.
 
 use datafusion::common::config::{ConfigEntry, ConfigExtension, ConfigOptions, ExtensionOptions};
 use datafusion::common::{Result, config_err};
@@ -14,8 +15,9 @@ pub struct SizeLimits {
 }
 
 impl SizeLimits {
-    /// 1/64 of the memory limit for one value and 1/4 for a batch, in whole MiB. The minimum leaves room for a batch of ordinary values,
-    /// and the maximum keeps a batch within what Arrow can address.
+    /// 1/64 of the memory limit for one value and 1/4 for a batch, in whole MiB. The minimum leaves
+    /// room for a batch of ordinary values, and the maximum keeps a batch within what Arrow can
+    /// address.
     pub(crate) fn for_memory(memory: usize) -> Self {
         let memory = memory as u64;
         let share = |part: u64, least: u64, most: u64| {

@@ -1,8 +1,10 @@
 //! The common column of `a join b using (k)`.
 //!
-//! `k` has the value of the table that has a row. DataFusion always takes it from `a`, so it would be null in rows that only `b` has
-//! (apache/datafusion#22881). For `*`, it takes it from the table whose name sorts first. So these joins get an `on`, and `k` becomes
-//! `coalesce(a.k, b.k)`, or the column of the table that has all rows. A `k` that is not replaced is ambiguous, so it cannot be wrong.
+//! `k` has the value of the table that has a row. DataFusion always takes it from `a`, so it would
+//! be null in rows that only `b` has (apache/datafusion#22881). For `*`, it takes it from the table
+//! whose name sorts first. So these joins get an `on`, and `k` becomes `coalesce(a.k, b.k)`, or the
+//! column of the table that has all rows. A `k` that is not replaced is ambiguous, so it cannot be
+//! wrong.
 
 use super::corrections::call;
 use super::text::SqlText;
@@ -77,7 +79,8 @@ fn has_common_columns(join: &Join) -> bool {
     ) || prefers_right(join)
 }
 
-/// The first left join for which `*` would have the common columns of the right table, which may be null.
+/// The first left join for which `*` would have the common columns of the right table, which may be
+/// null.
 fn wrong_in_wildcard(select: &Select) -> Option<&Join> {
     if !select
         .projection
@@ -322,7 +325,8 @@ fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
 
 struct CommonColumnReplacer<'a> {
     common: &'a [CommonColumn],
-    /// The number of sub-queries around an expression. Their tables may have columns with the same names.
+    /// The number of sub-queries around an expression. Their tables may have columns with the same
+    /// names.
     depth: usize,
 }
 

@@ -1,4 +1,5 @@
-//! Corrects parsed SQL that DataFusion would reject, or interpret differently from the SQL standard.
+//! Corrects parsed SQL that DataFusion would reject, or interpret differently from the SQL
+//! standard.
 
 use super::misread;
 use super::outer_columns::tables;
@@ -16,14 +17,16 @@ use std::ops::ControlFlow;
 
 /// Corrects a parsed expression or query.
 ///
-/// In standard SQL, the literal `timestamp '2026-01-05T10:00:00Z'` has a time zone. DataFusion ignores it, so a comparison with a column in
-/// another time zone would be wrong. This function adds the zone to the type.
+/// In standard SQL, the literal `timestamp '2026-01-05T10:00:00Z'` has a time zone. DataFusion
+/// ignores it, so a comparison with a column in another time zone would be wrong. This function
+/// adds the zone to the type.
 ///
-/// `… at time zone '…'` becomes a call, because DataFusion would convert it to nanoseconds, which end in the year 2262.
+/// `… at time zone '…'` becomes a call, because DataFusion would convert it to nanoseconds, which
+/// end in the year 2262.
 ///
 /// # Errors
-/// When the SQL contains `similar to`: DataFusion treats its pattern as a regular expression that can match any part of the text, which
-/// differs from the standard.
+/// When the SQL contains `similar to`: DataFusion treats its pattern as a regular expression that
+/// can match any part of the text, which differs from the standard.
 pub(crate) fn apply_standard<T: VisitMut>(
     parsed: &mut T,
     text: &SqlText<'_>,
@@ -56,7 +59,8 @@ pub(crate) fn apply_standard<T: VisitMut>(
                 }
             }
             ast::Expr::SimilarTo { .. } => {
-                let help = "use `regexp_like(value, '^(?:pattern)$')`, or `like` for the wildcards `%` and `_`";
+                let help = "use `regexp_like(value, '^(?:pattern)$')`, or `like` for the \
+                     wildcards `%` and `_`";
                 errors.push(not_allowed(
                     "`similar to` is not supported",
                     text.known_range(expr.span()),
@@ -108,12 +112,15 @@ fn has_zone(written: &str) -> bool {
 
 /// Corrects the names of columns in `order by` and in unions.
 ///
-/// - If `order by` repeats the expression of an output column with an alias, replaces the expression by the number of the column. Otherwise
-///   the planner would add a second column, and reject its name.
+/// - If `order by` repeats the expression of an output column with an alias, replaces the
+///   expression by the number of the column. Otherwise the planner would add a second column, and
+///   reject its name.
 /// - Names the fields of structs.
 /// - Removes repeated expressions from `order by`. They change nothing, but DataFusion panics.
-/// - Gives columns with the same name or without a name in the later parts of a union different names. Only those of the first part matter.
-/// - Gives columns with the same name in a subquery different names (see [`repeated_names`](super::repeated_names)).
+/// - Gives columns with the same name or without a name in the later parts of a union different
+///   names. Only those of the first part matter.
+/// - Gives columns with the same name in a subquery different names (see
+///   [`repeated_names`](super::repeated_names)).
 pub(crate) fn correct_names(query: &mut ast::Query) {
     let _ = VisitMut::visit(query, &mut NameCorrector { depth: 0 });
 }
@@ -241,7 +248,8 @@ fn name_parts(body: &mut ast::SetExpr, is_first: bool) {
         ast::SetExpr::Select(select) if !is_first => {
             let mut seen = BTreeSet::new();
             for (number, item) in select.projection.iter_mut().enumerate() {
-                // DataFusion gives a column without a name that of the first part, which another column may have.
+                // DataFusion gives a column without a name that of the first part, which another
+                // column may have.
                 let is_repeated =
                     written_name(item).is_none_or(|name| !seen.insert(name.value.clone()));
                 if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } =

@@ -1,4 +1,5 @@
-//! The SQL dialect: the generic dialect of sqlparser, with names as in Postgres and types as in contracts.
+//! The SQL dialect: the generic dialect of sqlparser, with names as in Postgres and types as in
+//! contracts.
 
 use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, TimeUnit};
 use datafusion::common::Result;
@@ -16,18 +17,21 @@ use std::sync::Arc;
 /// The maximum depth of nested operands. The parser itself allows fewer nested expressions.
 const OPERANDS_MAX: usize = 200;
 
-/// The generic dialect with these differences: `@` and `#` are never part of a word (`a@>b` contains an operator), backticks do not quote,
-/// `$name` is always a parameter, and some operators have another precedence.
+/// The generic dialect with these differences: `@` and `#` are never part of a word (`a@>b`
+/// contains an operator), backticks do not quote, `$name` is always a parameter, and some operators
+/// have another precedence.
 ///
 /// Use a new value for each text, because it remembers where parsing failed.
 #[derive(Debug, Default)]
 pub(crate) struct RuniDialect {
-    /// The errors of operands, by the index of their first token. After an error, the parser tries `ceil(…` again as an ordinary function.
-    /// Without this memory, the time would double with each level of nesting.
+    /// The errors of operands, by the index of their first token. After an error, the parser tries
+    /// `ceil(…` again as an ordinary function. Without this memory, the time would double with each
+    /// level of nesting.
     failed: RefCell<BTreeMap<usize, ParserError>>,
     /// The operand that [`Dialect::parse_prefix`] has passed back to the parser.
     entered: Cell<Option<usize>>,
-    /// The number of operands that are being parsed. The parser has no limit for `interval interval …`.
+    /// The number of operands that are being parsed. The parser has no limit for
+    /// `interval interval …`.
     depth: Cell<usize>,
 }
 
@@ -54,8 +58,8 @@ impl Dialect for RuniDialect {
         Some(parsed)
     }
 
-    /// The parser would read everything after `is distinct from` as its operand, and the first item of `in ((select …), 1)` as the whole
-    /// list.
+    /// The parser would read everything after `is distinct from` as its operand, and the first item
+    /// of `in ((select …), 1)` as the whole list.
     fn parse_infix(
         &self,
         parser: &mut Parser<'_>,
@@ -85,7 +89,8 @@ impl Dialect for RuniDialect {
         }))
     }
 
-    /// In PostgreSQL and DuckDB, `||` and the bitwise operators have one precedence, below `+`. The operators for JSON have it in PostgreSQL.
+    /// In PostgreSQL and DuckDB, `||` and the bitwise operators have one precedence, below `+`. The
+    /// operators for JSON have it in PostgreSQL.
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         use Token::{Ampersand, Arrow, LongArrow, Pipe, ShiftLeft, ShiftRight, StringConcat};
         let next = parser.peek_token();
@@ -228,7 +233,8 @@ fn parse_list(parser: &mut Parser<'_>, left: &Expr) -> Result<Expr, ParserError>
     })
 }
 
-/// Gives type names the same meaning as in contracts: `timestamp` has microseconds, and `int8` has 8 bits.
+/// Gives type names the same meaning as in contracts: `timestamp` has microseconds, and `int8` has
+/// 8 bits.
 #[derive(Debug)]
 pub(crate) struct ContractTypes;
 

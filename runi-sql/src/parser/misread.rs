@@ -1,4 +1,5 @@
-//! Operators and literals that DataFusion accepts, but reads differently from DuckDB and PostgreSQL, or cannot run.
+//! Operators and literals that DataFusion accepts, but reads differently from DuckDB and
+//! PostgreSQL, or cannot run.
 
 use super::text::SqlText;
 use crate::messages::not_allowed;
@@ -45,7 +46,8 @@ const FORMATS: [(&str, &str); 11] = [
 /// Corrects an expression, or returns an error if it has no correct form.
 pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<SqlError>> {
     let span = expr.span();
-    // Only for errors: it reads the text from its start, so a list with many items would take forever.
+    // Only for errors: it reads the text from its start, so a list with many items would take
+    // forever.
     let range = || text.known_range(span);
 
     match expr {
@@ -87,7 +89,8 @@ pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<Sql
             keep_backslashes(right);
             Ok(())
         }
-        // DataFusion searches the list, and does not find a null. `x = any (list)` is the opposite of `x <> all (list)`, which is exact.
+        // DataFusion searches the list, and does not find a null. `x = any (list)` is the opposite
+        // of `x <> all (list)`, which is exact.
         Expr::AnyOp {
             left,
             compare_op: BinaryOperator::Eq,
@@ -136,7 +139,8 @@ fn is_regex(op: &BinaryOperator) -> bool {
     )
 }
 
-/// DataFusion replaces simple patterns by `like`, and forgets that a backslash has a meaning there. It leaves patterns with a group as they are.
+/// DataFusion replaces simple patterns by `like`, and forgets that a backslash has a meaning there.
+/// It leaves patterns with a group as they are.
 fn keep_backslashes(pattern: &mut Expr) {
     if let Expr::Value(ValueWithSpan {
         value: Value::SingleQuotedString(text),
@@ -208,7 +212,8 @@ fn check_call(function: &Function, range: LazySpan<'_>) -> Result<(), Box<SqlErr
     }
 }
 
-/// Rejects `range between interval '-1 day' preceding and …`, which DataFusion runs with frames that end before they start.
+/// Rejects `range between interval '-1 day' preceding and …`, which DataFusion runs with frames
+/// that end before they start.
 fn check_frame(function: &Function, range: LazySpan<'_>) -> Result<(), Box<SqlError>> {
     let Some(WindowType::WindowSpec(WindowSpec {
         window_frame: Some(frame),
@@ -287,7 +292,8 @@ fn literal(value: &ValueWithSpan) -> Option<&str> {
     }
 }
 
-/// The same pattern, with a backslash as the escape character. An empty `escape` means that there is none.
+/// The same pattern, with a backslash as the escape character. An empty `escape` means that there
+/// is none.
 fn with_backslashes(pattern: &str, escape: &str) -> String {
     let escape = escape.chars().next();
     let mut escaped = String::new();

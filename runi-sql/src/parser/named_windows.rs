@@ -1,4 +1,5 @@
-//! Windows that extend a named one, as in `count(*) over (w order by id) … window w as (partition by city)`.
+//! Windows that extend a named one, as in
+//! `count(*) over (w order by id) … window w as (partition by city)`.
 //!
 //! The planner would ignore `w`, so its parts are written out.
 
@@ -8,7 +9,8 @@ use datafusion::sql::sqlparser::ast::{
 };
 use std::ops::ControlFlow;
 
-/// Writes out all windows that extend a named one in a way that SQL allows. The others keep the name.
+/// Writes out all windows that extend a named one in a way that SQL allows. The others keep the
+/// name.
 pub(super) fn extend_windows(query: &mut Query) {
     let _ = VisitMut::visit(query, &mut WindowExtender { named: Vec::new() });
 }

@@ -1,11 +1,14 @@
 //! Protects the planner, which is recursive, from SQL that is nested too deeply.
 //!
-//! There are three limits, which are checked before the planner could exhaust the stack or the memory:
+//! There are three limits, which are checked before the planner could exhaust the stack or the
+//! memory:
 //!
 //! * A long chain of operators becomes a deep syntax tree.
-//! * The planner copies the plan of a `with` query to every position that reads it. A long chain of such queries becomes a deep plan, and if
-//!   each one reads the previous one twice, the plan doubles with every query.
-//! * The optimizer replaces `coalesce(x, y)` by a `case` that contains `x` twice, so an expression doubles with each nested call.
+//! * The planner copies the plan of a `with` query to every position that reads it. A long chain of
+//!   such queries becomes a deep plan, and if each one reads the previous one twice, the plan
+//!   doubles with every query.
+//! * The optimizer replaces `coalesce(x, y)` by a `case` that contains `x` twice, so an expression
+//!   doubles with each nested call.
 
 use super::text::SqlText;
 use crate::messages::{not_allowed, syntax};
@@ -40,7 +43,8 @@ const COPYING: [&str; 4] = ["coalesce", "nvl", "ifnull", "nvl2"];
 /// The maximum number of times that a query can read views.
 const READS_MAX: usize = 500;
 
-const USE_STEP: &str = "move a part of the query to its own step, which is computed only once and can be read by its name";
+const USE_STEP: &str = "move a part of the query to its own step, which is computed only once \
+     and can be read by its name";
 
 /// Runs `plan` with enough stack space, on a new stack if necessary.
 pub(crate) fn with_stack<T>(plan: impl FnOnce() -> T) -> T {
@@ -49,7 +53,8 @@ pub(crate) fn with_stack<T>(plan: impl FnOnce() -> T) -> T {
 
 /// Returns an error if a chain of operators is too long.
 pub(crate) fn reject_long_chains(text: &SqlText<'_>) -> Result<(), Vec<SqlError>> {
-    // For each open parenthesis: the operators since the last comma or clause, and the set operations.
+    // For each open parenthesis: the operators since the last comma or clause, and the set
+    // operations.
     let mut open = vec![(0_usize, 0_usize)];
     // The sum of all numbers in `open`.
     let mut levels = 0_usize;
@@ -150,7 +155,8 @@ impl TokenRole {
     }
 }
 
-/// Returns an error if an expression would become too large when the optimizer copies its parts, or if it names a deeply nested type.
+/// Returns an error if an expression would become too large when the optimizer copies its parts, or
+/// if it names a deeply nested type.
 pub(crate) fn reject_many_copies<T: Visit>(
     parsed: &T,
     text: &SqlText<'_>,
@@ -277,7 +283,8 @@ struct QuerySizes<'a> {
     text: &'a SqlText<'a>,
     /// The enclosing queries, outermost first.
     open: Vec<QuerySize>,
-    /// The names of `with` queries, by address. Each one is visited before the queries that can read it.
+    /// The names of `with` queries, by address. Each one is visited before the queries that can
+    /// read it.
     names: BTreeMap<*const ast::Query, ast::Ident>,
     named: BTreeMap<String, QuerySize>,
     /// The names of random `with` queries that were read.
@@ -370,7 +377,8 @@ impl Visitor for QuerySizes<'_> {
         }
         if size.reads > READS_MAX {
             return error(format!(
-                "sources and steps are read more than {READS_MAX} times, because every use of a `with` query reads them again"
+                "sources and steps are read more than {READS_MAX} times, because every use of a \
+                 `with` query reads them again"
             ));
         }
         match name {

@@ -1,7 +1,7 @@
 //! Columns of the outer query that DataFusion does not find in a subquery.
 //!
-//! - If a subquery reads a table with the column `customer`, `customer.id` is a field of this column for DataFusion, even if it has no fields
-//!   and the outer query has a table `customer`.
+//! - If a subquery reads a table with the column `customer`, `customer.id` is a field of this
+//!   column for DataFusion, even if it has no fields and the outer query has a table `customer`.
 //! - It cannot read a field of an outer column, as in `c.place.city`.
 
 use super::common_columns::table_name;
@@ -11,12 +11,13 @@ use datafusion::sql::sqlparser::ast::{
 };
 use std::ops::ControlFlow;
 
-/// The name of a schema that no query can contain. `schema.customer.id` is never a field of the column `customer`, and a table without a
-/// schema has every schema.
+/// The name of a schema that no query can contain. `schema.customer.id` is never a field of the
+/// column `customer`, and a table without a schema has every schema.
 const ANY_SCHEMA: &str = "\u{1f}";
 
-/// Writes the columns of outer queries so that DataFusion finds them. `None` if there are none. A query that DataFusion plans as it is must
-/// not be changed: its subqueries read the fields of their own columns.
+/// Writes the columns of outer queries so that DataFusion finds them. `None` if there are none. A
+/// query that DataFusion plans as it is must not be changed: its subqueries read the fields of
+/// their own columns.
 pub(crate) fn with_outer_columns(query: &Query) -> Option<Query> {
     let mut query = query.clone();
     let mut writer = OuterColumnQualifier {

@@ -1,5 +1,6 @@
-//! Replaces `from forecast(sales, 7)`, the use of a step of a plugin, by plain SQL: the rows of the view become one list, a function makes
-//! another list of it, and that becomes rows again. So lineage, the privacy proof and the limits of memory need no rules of their own.
+//! Replaces `from forecast(sales, 7)`, the use of a step of a plugin, by plain SQL: the rows of the
+//! view become one list, a function makes another list of it, and that becomes rows again. So
+//! lineage, the privacy proof and the limits of memory need no rules of their own.
 
 use super::dialect::RuniDialect;
 use crate::messages::not_allowed;
@@ -39,7 +40,8 @@ pub(super) fn expand(
             _ => false,
         };
 
-        // A column with the same name is never followed by `(`, so each replacement leaves one call less.
+        // A column with the same name is never followed by `(`, so each replacement leaves one call
+        // less.
         while let Some(start) = tokens.windows(2).position(is_call) {
             let (before, call) = tokens.split_at(start);
             let Some((length, replacement)) =
@@ -84,7 +86,8 @@ fn expects_table(before: &[TokenWithSpan]) -> bool {
     })
 }
 
-/// The number of tokens of the call at the start, and what replaces them. `None` if its first argument is not a name.
+/// The number of tokens of the call at the start, and what replaces them. `None` if its first
+/// argument is not a name.
 fn replacement(
     step: &PluginFunction,
     needs: &TypedNames,

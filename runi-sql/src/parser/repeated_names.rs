@@ -1,8 +1,9 @@
 //! Groups and columns that occur twice.
 //!
 //! - `group by a, a` is the same as `group by a`, but DataFusion's optimizer rejects it.
-//! - DataFusion rejects `select a, a` in a subquery too. In PostgreSQL, only a use of the ambiguous name is an error. So the columns get
-//!   names that no query can contain, and an unknown column is called ambiguous if the subquery has it twice.
+//! - DataFusion rejects `select a, a` in a subquery too. In PostgreSQL, only a use of the ambiguous
+//!   name is an error. So the columns get names that no query can contain, and an unknown column is
+//!   called ambiguous if the subquery has it twice.
 
 use super::corrections::written_name;
 use datafusion::common::Result;

@@ -1,4 +1,5 @@
-//! SQL that DataFusion does not know, or reads in its own way, in a form with the same meaning that it knows.
+//! SQL that DataFusion does not know, or reads in its own way, in a form with the same meaning that
+//! it knows.
 //!
 //! | written | replaced by |
 //! |---|---|
@@ -164,7 +165,8 @@ fn ignores_nulls(treatment: Option<NullTreatment>, list: &FunctionArgumentList) 
     treatment == Some(NullTreatment::IgnoreNulls) || list.clauses.iter().any(is_clause)
 }
 
-/// Whether this literal fits the columns with which it is normally used. A fraction would lose its digits for a column of whole numbers.
+/// Whether this literal fits the columns with which it is normally used. A fraction would lose its
+/// digits for a column of whole numbers.
 fn is_plain(default: &Expr) -> bool {
     match default {
         Expr::Value(value) => {

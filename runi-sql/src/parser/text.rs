@@ -1,7 +1,7 @@
 //! Parses SQL, binds its parameters, and converts positions to byte ranges for messages.
 //!
-//! A parameter `$name` is replaced by tokens, not by text. So a value cannot change the meaning of the other SQL. All tokens of the value
-//! have the position of `$name`.
+//! A parameter `$name` is replaced by tokens, not by text. So a value cannot change the meaning of
+//! the other SQL. All tokens of the value have the position of `$name`.
 
 use super::binding::{parameter_tokens, value_tokens};
 use super::common_columns::merge_common_columns;
@@ -20,7 +20,8 @@ use runi_model::sql::{SqlBindings, SqlError};
 use runi_model::types::DataType;
 use std::ops::Range;
 
-/// The maximum depth of nested expressions. Beyond it, the parser returns an error instead of overflowing the stack.
+/// The maximum depth of nested expressions. Beyond it, the parser returns an error instead of
+/// overflowing the stack.
 const DEPTH_MAX: usize = 50;
 
 /// The tokens of an expression or a query, with bound parameters.
@@ -46,7 +47,8 @@ impl<'a> SqlText<'a> {
         let mut errors = Vec::new();
         for token in tokens {
             let replacement = match &token.token {
-                // In standard SQL, `1e9` is a float. DataFusion would make it a decimal, like `0.05`.
+                // In standard SQL, `1e9` is a float. DataFusion would make it a decimal, like
+                // `0.05`.
                 Token::Number(number, _) if number.contains(['e', 'E']) => {
                     value_tokens(&DataType::Float64, Some(number))
                 }
@@ -54,7 +56,8 @@ impl<'a> SqlText<'a> {
                     parameter_tokens(placeholder.trim_start_matches('$'), bindings)
                 }
                 Token::Sharp => {
-                    let help = "write `(a | b) - (a & b)` for an exclusive or, and a blank before the `#` of a comment";
+                    let help = "write `(a | b) - (a & b)` for an exclusive or, and a blank \
+                         before the `#` of a comment";
                     Err(Box::new(not_allowed("`#` is not an operator", None, help)))
                 }
                 _ => {
@@ -306,7 +309,8 @@ impl<'a> SqlText<'a> {
         }])
     }
 
-    /// sqlparser reports positions only in its messages: "Expected: …, found: … at Line: 1, Column: 9".
+    /// sqlparser reports positions only in its messages: "Expected: …, found: … at Line: 1, Column:
+    /// 9".
     fn parse_error(&self, error: &ParserError) -> SqlError {
         let message = match error {
             ParserError::TokenizerError(message) | ParserError::ParserError(message) => {
@@ -356,7 +360,8 @@ impl<'a> SqlText<'a> {
         )
     }
 
-    /// Adds closing parentheses to a range, because sqlparser does not include them in the spans of calls and casts.
+    /// Adds closing parentheses to a range, because sqlparser does not include them in the spans of
+    /// calls and casts.
     fn with_closing_parentheses(&self, range: Range<usize>) -> Range<usize> {
         let mut end = range.end;
         for _ in 0..DEPTH_MAX {
@@ -372,8 +377,8 @@ impl<'a> SqlText<'a> {
     }
 }
 
-/// Makes words such as `user` ordinary names, so that a column can be called `user`. The parser would read them as function calls without
-/// parentheses, but these functions do not exist.
+/// Makes words such as `user` ordinary names, so that a column can be called `user`. The parser
+/// would read them as function calls without parentheses, but these functions do not exist.
 fn plain_name(mut token: TokenWithSpan) -> TokenWithSpan {
     if let Token::Word(word) = &mut token.token
         && matches!(
@@ -391,10 +396,12 @@ fn plain_name(mut token: TokenWithSpan) -> TokenWithSpan {
     token
 }
 
-/// Makes `position` and `overlay` ordinary names if their arguments are separated by commas. The parser would first look for the forms
-/// `position(… in …)` and `overlay(… placing …)`, and then parse the arguments again, so the time would double with each level of nesting.
+/// Makes `position` and `overlay` ordinary names if their arguments are separated by commas. The
+/// parser would first look for the forms `position(… in …)` and `overlay(… placing …)`, and then
+/// parse the arguments again, so the time would double with each level of nesting.
 fn plain_functions(tokens: &mut [TokenWithSpan]) {
-    // For each open parenthesis: the index of the function, and the word that separates its arguments.
+    // For each open parenthesis: the index of the function, and the word that separates its
+    // arguments.
     let mut open: Vec<Option<(usize, Keyword)>> = Vec::new();
     let mut before = None;
     let mut plain = Vec::new();

@@ -1,4 +1,5 @@
-//! The plugins of one run. DataFusion passes them to functions as part of its configuration, so no plugin runs during a check.
+//! The plugins of one run. DataFusion passes them to functions as part of its configuration, so no
+//! plugin runs during a check.
 
 use crate::error::QueryError;
 use datafusion::common::config::{ConfigEntry, ConfigExtension, ConfigOptions, ExtensionOptions};
@@ -42,8 +43,9 @@ impl PluginCalls {
 
     /// Makes a call, unless an earlier one has failed.
     ///
-    /// The engine takes an error for the fault of a row, and tries smaller batches to find it. Only a refusal is such an error. After any
-    /// other, all calls fail at once, and [`PluginCalls::check`] stops the run.
+    /// The engine takes an error for the fault of a row, and tries smaller batches to find it. Only
+    /// a refusal is such an error. After any other, all calls fail at once, and
+    /// [`PluginCalls::check`] stops the run.
     pub(super) fn guard<T>(
         &self,
         call: impl FnOnce() -> Result<T, PluginError>,

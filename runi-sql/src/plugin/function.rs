@@ -1,6 +1,8 @@
-//! The functions and steps of plugins, as functions of DataFusion. A step gets its rows as one list, and returns another one.
+//! The functions and steps of plugins, as functions of DataFusion. A step gets its rows as one
+//! list, and returns another one.
 //!
-//! The analyses of SQL do not know these functions, so they assume the worst: each result depends on all arguments, and each call can fail.
+//! The analyses of SQL do not know these functions, so they assume the worst: each result depends
+//! on all arguments, and each call can fail.
 
 use super::calls::PluginCalls;
 use arrow::array::{
@@ -35,8 +37,8 @@ struct PluginUdf {
     documentation: Documentation,
 }
 
-/// The name under which SQL finds it. Only the SQL that replaces the use of a step calls a step, and no
-/// other name begins with `_`.
+/// The name under which SQL finds it. Only the SQL that replaces the use of a step calls a step,
+/// and no other name begins with `_`.
 pub(crate) fn sql_name(function: &PluginFunction) -> String {
     match function.gives {
         PluginReturn::Value(_) => function.name.clone(),
@@ -202,8 +204,8 @@ impl PluginUdf {
     }
 }
 
-/// The order of the rows of a view depends on the number of workers, and the result of a step must not. It must not depend on a column that
-/// the step does not get either.
+/// The order of the rows of a view depends on the number of workers, and the result of a step must
+/// not. It must not depend on a column that the step does not get either.
 fn sorted(rows: &RecordBatch) -> Result<RecordBatch> {
     let keys = rows
         .columns()
@@ -229,7 +231,8 @@ impl ScalarUDFImpl for PluginUdf {
         Some(&self.documentation)
     }
 
-    /// [`ScalarUDFImpl::return_type`] reports what does not fit, because DataFusion would replace the message here.
+    /// [`ScalarUDFImpl::return_type`] reports what does not fit, because DataFusion would replace
+    /// the message here.
     fn coerce_types(&self, given: &[ArrowType]) -> Result<Vec<ArrowType>> {
         let rows = usize::from(matches!(self.declared.gives, PluginReturn::Rows { .. }));
         let coerced = |(at, given): (usize, &ArrowType)| match at

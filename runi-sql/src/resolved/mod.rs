@@ -1,4 +1,5 @@
-//! SQL as plain trees, in which all names are resolved and all casts are explicit. Translators to other dialects start from these.
+//! SQL as plain trees, in which all names are resolved and all casts are explicit. Translators to
+//! other dialects start from these.
 
 mod convert;
 
@@ -35,18 +36,21 @@ pub struct Scalar {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum ScalarKind {
-    /// A column of the input, by position. With a `depth` above 0, it belongs to a query that is so many levels further out.
+    /// A column of the input, by position. With a `depth` above 0, it belongs to a query that is so
+    /// many levels further out.
     Column {
         depth: usize,
         index: usize,
     },
-    /// `None` is null. Times are written as in ISO 8601, and intervals as `1 months 2 days 3 microseconds`.
+    /// `None` is null. Times are written as in ISO 8601, and intervals as
+    /// `1 months 2 days 3 microseconds`.
     Literal(Option<String>),
     Cast(Box<Scalar>),
     TryCast(Box<Scalar>),
     /// The operator is written as in SQL, in lower case.
     Binary(Box<Scalar>, String, Box<Scalar>),
-    /// A function, or one of `not`, `negative`, `between`, `in`, `like`, `ilike`, and tests such as `is null`.
+    /// A function, or one of `not`, `negative`, `between`, `in`, `like`, `ilike`, and tests such as
+    /// `is null`.
     Call(String, Vec<Scalar>),
     /// The conditions with their results, and the result for all other rows.
     Case(Vec<(Scalar, Scalar)>, Option<Box<Scalar>>),

@@ -1,14 +1,19 @@
-//! Rules for operands of different types. They apply before DataFusion coerces types, which it would do differently in these cases:
+//! Rules for operands of different types. They apply before DataFusion coerces types, which it
+//! would do differently in these cases:
 //!
-//! * To compare text with a number, it casts one side. This can fail or give a surprising result, so Runi requires an explicit cast.
-//! * To compare a float with a decimal such as `0.05`, it casts the *float* to `decimal(30, 15)`, which fails for large values and truncates
-//!   small ones. Runi casts the decimal to a float, as DataFusion does for arithmetic.
-//! * To compare a timestamp with a date or with text, it casts both to nanoseconds, which end in the year 2262, and drops the time zone.
-//!   Runi casts the other value to the type of the timestamp. `date_trunc` and the difference of a timestamp and a date get the same cast.
-//!   The same holds for the columns of a `union` or of a join with `using`.
-//! * To combine `uint64` with a signed integer, it converts both to decimals, so whole numbers would divide to fractions. Runi computes with
-//!   `int64`.
-//! * To extract a part of a difference of timestamps, it returns totals. Runi converts the difference to an interval before.
+//! * To compare text with a number, it casts one side. This can fail or give a surprising result,
+//!   so Runi requires an explicit cast.
+//! * To compare a float with a decimal such as `0.05`, it casts the *float* to `decimal(30, 15)`,
+//!   which fails for large values and truncates small ones. Runi casts the decimal to a float, as
+//!   DataFusion does for arithmetic.
+//! * To compare a timestamp with a date or with text, it casts both to nanoseconds, which end in
+//!   the year 2262, and drops the time zone. Runi casts the other value to the type of the
+//!   timestamp. `date_trunc` and the difference of a timestamp and a date get the same cast. The
+//!   same holds for the columns of a `union` or of a join with `using`.
+//! * To combine `uint64` with a signed integer, it converts both to decimals, so whole numbers
+//!   would divide to fractions. Runi computes with `int64`.
+//! * To extract a part of a difference of timestamps, it returns totals. Runi converts the
+//!   difference to an interval before.
 //! * To compare intervals, it ignores that 24 hours are a day. Runi compares their lengths.
 //! * To add hours to a date, it drops them. Runi requires a cast to a timestamp.
 
@@ -51,7 +56,8 @@ pub(crate) fn coerce_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
     })?)
 }
 
-/// Applies the rules to the columns of a `union`, to pairs of columns that a join compares, and to the keys of a sort.
+/// Applies the rules to the columns of a `union`, to pairs of columns that a join compares, and to
+/// the keys of a sort.
 fn unify_inputs(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| match plan {
         LogicalPlan::Union(union) => {
@@ -289,8 +295,8 @@ fn is_arithmetic(op: Operator) -> bool {
     )
 }
 
-/// Casts `uint64` to `int64`, because DataFusion would compute with decimals, or without negative numbers. Returns whether it changed
-/// anything.
+/// Casts `uint64` to `int64`, because DataFusion would compute with decimals, or without negative
+/// numbers. Returns whether it changed anything.
 fn sign(left: &mut Expr, right: &mut Expr, schema: &DFSchema) -> Result<bool> {
     let types = (left.get_type(schema)?, right.get_type(schema)?);
     if !types.0.is_integer() || !types.1.is_integer() {
@@ -306,8 +312,9 @@ fn sign(left: &mut Expr, right: &mut Expr, schema: &DFSchema) -> Result<bool> {
     Ok(changed)
 }
 
-/// If there are both floats and decimals, casts the decimals to floats. If there is a timestamp, casts dates to its type, and also texts if
-/// the expressions are compared. Returns whether it changed anything.
+/// If there are both floats and decimals, casts the decimals to floats. If there is a timestamp,
+/// casts dates to its type, and also texts if the expressions are compared. Returns whether it
+/// changed anything.
 fn unify(mut exprs: Vec<&mut Expr>, schema: &DFSchema, compared: bool) -> Result<bool> {
     let types = exprs
         .iter()
@@ -368,7 +375,8 @@ fn are_intervals(types: &[ArrowType]) -> bool {
     types.iter().any(|ty| matches!(ty, ArrowType::Interval(_))) && types.iter().all(is_comparable)
 }
 
-/// Converts the difference in `extract(hour from t2 - t1)` to an interval. Returns whether it changed anything.
+/// Converts the difference in `extract(hour from t2 - t1)` to an interval. Returns whether it
+/// changed anything.
 fn difference_to_interval(args: &mut [Expr], schema: &DFSchema) -> Result<bool> {
     let Some(difference) = args.get_mut(1) else {
         return Ok(false);
@@ -380,7 +388,8 @@ fn difference_to_interval(args: &mut [Expr], schema: &DFSchema) -> Result<bool> 
     Ok(true)
 }
 
-/// Casts the date in `date_trunc('month', day)` to a timestamp. Returns whether it changed anything.
+/// Casts the date in `date_trunc('month', day)` to a timestamp. Returns whether it changed
+/// anything.
 fn date_to_timestamp(args: &mut [Expr], schema: &DFSchema) -> Result<bool> {
     let Some(date) = args.get_mut(1) else {
         return Ok(false);
@@ -395,8 +404,8 @@ fn date_to_timestamp(args: &mut [Expr], schema: &DFSchema) -> Result<bool> {
     Ok(true)
 }
 
-/// Gives the digits in `round(x, 1)` the type that the function wants. The type of its result depends on them, and DataFusion would hide
-/// them in a cast. Returns whether it changed anything.
+/// Gives the digits in `round(x, 1)` the type that the function wants. The type of its result
+/// depends on them, and DataFusion would hide them in a cast. Returns whether it changed anything.
 fn type_digits(args: &mut [Expr]) -> bool {
     let Some(Expr::Literal(digits, _)) = args.get_mut(1) else {
         return false;

@@ -1,11 +1,12 @@
-//! Makes sure that `and` and `or` do not evaluate a part in rows where an earlier part decides: `b <> 0 and a / b > 1` never fails.
+//! Makes sure that `and` and `or` do not evaluate a part in rows where an earlier part decides:
+//! `b <> 0 and a / b > 1` never fails.
 //!
 //! DataFusion does not guarantee this, for two reasons:
 //!
-//! * Its simplifier changes `a and (b and a)` to `b and a`, so `a` no longer protects `b`. [`GuardedSimplifier`] therefore hides parts that can
-//!   fail from it.
-//! * It skips the right side of an operator only if the left side decides in every row of the batch. [`guard`] therefore adds a `case`,
-//!   which decides per row.
+//! * Its simplifier changes `a and (b and a)` to `b and a`, so `a` no longer protects `b`.
+//!   [`GuardedSimplifier`] therefore hides parts that can fail from it.
+//! * It skips the right side of an operator only if the left side decides in every row of the
+//!   batch. [`guard`] therefore adds a `case`, which decides per row.
 
 use crate::analysis::properties::ExprProperties;
 use chrono::{DateTime, Utc};
@@ -48,7 +49,8 @@ impl GuardedSimplifier {
         }
     }
 
-    /// Simplifies an expression bottom up. Parts that can fail are hidden while the operator above them is simplified.
+    /// Simplifies an expression bottom up. Parts that can fail are hidden while the operator above
+    /// them is simplified.
     pub(crate) fn simplify(&self, expr: Expr) -> Result<Expr> {
         if !can_fail(&expr, &self.schema) {
             return self.whole.simplify(expr);
@@ -60,7 +62,8 @@ impl GuardedSimplifier {
             return self.whole.simplify(expr);
         }
         match &expr {
-            // The structure of these expressions determines which parts are evaluated, so it must not change.
+            // The structure of these expressions determines which parts are evaluated, so it must
+            // not change.
             Expr::Case(_) | Expr::HigherOrderFunction(_) | Expr::Lambda(_) => Ok(expr),
             Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or) => {
                 Ok(expr)
@@ -69,7 +72,8 @@ impl GuardedSimplifier {
         }
     }
 
-    /// Simplifies a part and keeps its type: `round(x, 1)` of a decimal has another type after its `1` is folded.
+    /// Simplifies a part and keeps its type: `round(x, 1)` of a decimal has another type after its
+    /// `1` is folded.
     fn simplify_part(&self, part: Expr) -> Result<Expr> {
         if matches!(part, Expr::Lambda(_)) {
             return self.simplify(part);
@@ -78,7 +82,8 @@ impl GuardedSimplifier {
         self.simplify(part)?.cast_to(&ty, &self.schema)
     }
 
-    /// Simplifies an operator whose parts are already simplified. Columns replace the parts that can fail in the meantime.
+    /// Simplifies an operator whose parts are already simplified. Columns replace the parts that
+    /// can fail in the meantime.
     fn simplify_operator(&self, expr: Expr) -> Result<Expr> {
         let mut hidden: Vec<Expr> = Vec::new();
         let operator = expr.map_children(|part| {
@@ -156,9 +161,10 @@ fn hidden_name(index: usize) -> String {
     format!("\u{1f}hidden {index}")
 }
 
-/// Makes `b <> 0 and a / b > 1` safe in every row. DataFusion skips the right side only if it can do so for the whole batch. So a chain
-/// with a part that can fail gets a `case`, which evaluates a part only in rows where no earlier part decides. There is one `case` for the
-/// whole chain, because nested ones would double the size with every operator.
+/// Makes `b <> 0 and a / b > 1` safe in every row. DataFusion skips the right side only if it can
+/// do so for the whole batch. So a chain with a part that can fail gets a `case`, which evaluates a
+/// part only in rows where no earlier part decides. There is one `case` for the whole chain,
+/// because nested ones would double the size with every operator.
 pub(crate) fn guard(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let op = match &expr {
         Expr::BinaryExpr(binary) if matches!(binary.op, Operator::And | Operator::Or) => binary.op,

@@ -1,8 +1,10 @@
-//! Makes sure that a condition that can fail is only evaluated in rows that the joins and the other conditions let through:
-//! `from a join b on a.id = b.id where 10 / b.x > 1` never fails because of a row of `b` without a partner.
+//! Makes sure that a condition that can fail is only evaluated in rows that the joins and the other
+//! conditions let through: `from a join b on a.id = b.id where 10 / b.x > 1` never fails because of
+//! a row of `b` without a partner.
 //!
-//! DataFusion moves conditions below a join, and copies those about a key to its other side. It may do so only with conditions that cannot
-//! fail. The keys themselves are computed in every row, because a join without them would compare all pairs.
+//! DataFusion moves conditions below a join, and copies those about a key to its other side. It may
+//! do so only with conditions that cannot fail. The keys themselves are computed in every row,
+//! because a join without them would compare all pairs.
 
 use super::guarded::can_fail;
 use super::repeated_windows::RepeatedWindows;

@@ -1,14 +1,17 @@
-//! Subqueries in `group by`, `order by`, aggregates and window functions, and conditions as keys of window functions.
+//! Subqueries in `group by`, `order by`, aggregates and window functions, and conditions as keys of
+//! window functions.
 //!
-//! DataFusion executes most subqueries only in conditions and as selected columns. And it does not find out that rows are sorted by a condition,
-//! so a window function with such a key fails. So this selects them as columns below the plan that uses them.
+//! DataFusion executes most subqueries only in conditions and as selected columns. And it does not
+//! find out that rows are sorted by a condition, so a window function with such a key fails. So
+//! this selects them as columns below the plan that uses them.
 
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, Result, plan_err};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 
-/// The error for a subquery in `order by` that reads another column of the outer query than those that are selected.
+/// The error for a subquery in `order by` that reads another column of the outer query than those
+/// that are selected.
 pub(crate) const NOT_SELECTED: &str =
     "a subquery in `order by` can only read selected columns of the outer query";
 

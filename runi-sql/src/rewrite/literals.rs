@@ -1,7 +1,8 @@
 //! Folds literals that type coercion has wrapped in casts, and finds literals that cannot be valid.
 //!
-//! The type of `round(x, 1)` depends on the literal `1`. Type coercion changes it to `cast(1 as int)`, which is not a literal, and the
-//! optimizer folds this only later. Without [`fold_literals`], the result would have another type than the one that was checked.
+//! The type of `round(x, 1)` depends on the literal `1`. Type coercion changes it to
+//! `cast(1 as int)`, which is not a literal, and the optimizer folds this only later. Without
+//! [`fold_literals`], the result would have another type than the one that was checked.
 
 use crate::parser::text::SqlText;
 use crate::planner::{recompute_schemas, rewrite_expressions};
@@ -38,11 +39,13 @@ pub(crate) fn fold_literals(expr: Expr) -> Result<Transformed<Expr>> {
 
 /// [`fold_literals`] for whole plans. Runs after type coercion.
 pub(crate) fn fold_plan_literals(plan: LogicalPlan) -> Result<LogicalPlan> {
-    // Folding can change the type of a column, so the plans above need new schemas even if they contain no literals.
+    // Folding can change the type of a column, so the plans above need new schemas even if they
+    // contain no literals.
     recompute_schemas(rewrite_expressions(plan, |expr, _| fold_literals(expr))?)
 }
 
-/// Finds casts that fail for every row, such as `cast('abc' as int)`, `date '2020-13-01'`, `day > 'abc'`, or that of a struct to text.
+/// Finds casts that fail for every row, such as `cast('abc' as int)`, `date '2020-13-01'`,
+/// `day > 'abc'`, or that of a struct to text.
 pub(crate) fn find_invalid_casts(
     expr: &Expr,
     schema: &DFSchema,
@@ -93,7 +96,8 @@ pub(crate) fn find_invalid_casts(
     });
 }
 
-/// A literal and its value after the casts around it: `1e30` is a cast itself. `None` if a cast fails.
+/// A literal and its value after the casts around it: `1e30` is a cast itself. `None` if a cast
+/// fails.
 fn cast_literal(expr: &Expr) -> Option<(&ScalarValue, ScalarValue)> {
     match expr {
         Expr::Literal(written, _) => Some((written, written.clone())),
@@ -105,7 +109,8 @@ fn cast_literal(expr: &Expr) -> Option<(&ScalarValue, ScalarValue)> {
     }
 }
 
-/// Returns an error for an invalid literal such as `interval 'x'`. The planner would reject it without a position.
+/// Returns an error for an invalid literal such as `interval 'x'`. The planner would reject it
+/// without a position.
 pub(crate) fn invalid_interval(expr: &ast::Expr, text: &SqlText<'_>) -> Option<SqlError> {
     let ast::Expr::Interval(interval) = expr else {
         return None;
@@ -136,7 +141,8 @@ fn invalid_value(text: String, ty: DataType, range: Option<Range<usize>>) -> Sql
     }
 }
 
-/// Finds literals that a column is compared with but can never contain: strings that are not among the values of its enum, and `null`.
+/// Finds literals that a column is compared with but can never contain: strings that are not among
+/// the values of its enum, and `null`.
 pub(crate) fn find_impossible_comparisons(
     expr: &Expr,
     schema: &DFSchema,

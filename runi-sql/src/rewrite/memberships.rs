@@ -1,7 +1,9 @@
-//! `in (select …)`, `any`, `all` and `exists` in conditions, with the meaning that SQL gives to null.
+//! `in (select …)`, `any`, `all` and `exists` in conditions, with the meaning that SQL gives to
+//! null.
 //!
-//! DataFusion executes them as joins, which know only whether a row was found. That is wrong if a condition is negated: `x not in (…)` is
-//! null if the list contains a null, and so is `x <> all (…)`. So each condition is rewritten to parts for which a join is exact.
+//! DataFusion executes them as joins, which know only whether a row was found. That is wrong if a
+//! condition is negated: `x not in (…)` is null if the list contains a null, and so is
+//! `x <> all (…)`. So each condition is rewritten to parts for which a join is exact.
 //!
 //! DataFusion has no such joins for selected columns, so these count the matching rows instead.
 
@@ -78,7 +80,8 @@ struct ConditionRewriter<'a> {
 }
 
 impl ConditionRewriter<'_> {
-    /// A condition that is true exactly if `expr` has this value. `alone` means that the whole filter is a chain of `and` with it.
+    /// A condition that is true exactly if `expr` has this value. `alone` means that the whole
+    /// filter is a chain of `and` with it.
     fn of(&self, expr: Expr, value: bool, alone: bool) -> Result<Expr> {
         if !has_subquery(&expr) {
             return Ok(if value { expr } else { not(expr) });
@@ -143,7 +146,8 @@ impl ConditionRewriter<'_> {
         }
     }
 
-    /// Rewrites an expression that is not a condition itself, so that null must be distinguished from false.
+    /// Rewrites an expression that is not a condition itself, so that null must be distinguished
+    /// from false.
     fn with_null(&self, expr: Expr) -> Result<Expr> {
         match &expr {
             Expr::InSubquery(InSubquery {
@@ -241,7 +245,8 @@ impl ConditionRewriter<'_> {
         Ok(conjunction(parts).unwrap_or_else(|| lit(true)))
     }
 
-    /// Whether `x` has the same value in all rows. DataFusion's join for `x not in (…)` then has no key, and overlooks nulls in the list.
+    /// Whether `x` has the same value in all rows. DataFusion's join for `x not in (…)` then has no
+    /// key, and overlooks nulls in the list.
     fn is_constant(&self, x: &Expr) -> bool {
         let context = SimplifyContext::builder()
             .with_schema(Arc::new(self.schema.clone()))
@@ -250,7 +255,8 @@ impl ConditionRewriter<'_> {
         !x.contains_outer() && simple.is_ok_and(|simple| simple.column_refs().is_empty())
     }
 
-    /// [`ConditionRewriter::any`] for an inequality. The least and the greatest item decide, so the subquery needs no column of the outer query.
+    /// [`ConditionRewriter::any`] for an inequality. The least and the greatest item decide, so the
+    /// subquery needs no column of the outer query.
     fn any_extreme(
         &self,
         x: &Expr,
@@ -290,7 +296,8 @@ impl ConditionRewriter<'_> {
         ))
     }
 
-    /// Whether the subquery has a row that satisfies the condition, or has none if `value` is false.
+    /// Whether the subquery has a row that satisfies the condition, or has none if `value` is
+    /// false.
     fn exists(&self, subquery: &Subquery, condition: Option<Expr>, value: bool) -> Result<Expr> {
         let mut plan = LogicalPlanBuilder::from(Arc::clone(&subquery.subquery));
         if let Some(condition) = condition {
@@ -342,7 +349,8 @@ fn is_correlated(subquery: &Subquery) -> bool {
     !subquery.outer_ref_columns.is_empty()
 }
 
-/// Whether a plan always returns one row, because it aggregates without groups. As a join, it would return no row for an empty group.
+/// Whether a plan always returns one row, because it aggregates without groups. As a join, it would
+/// return no row for an empty group.
 fn has_one_row(plan: &LogicalPlan) -> bool {
     match plan {
         LogicalPlan::Projection(projection) => has_one_row(&projection.input),
@@ -352,8 +360,8 @@ fn has_one_row(plan: &LogicalPlan) -> bool {
     }
 }
 
-/// Gives the column of a subquery another name if it is a cast. DataFusion also selects the columns of its conditions, and `cast(a as int)` has
-/// the same name as `a`.
+/// Gives the column of a subquery another name if it is a cast. DataFusion also selects the columns
+/// of its conditions, and `cast(a as int)` has the same name as `a`.
 fn with_named_cast(subquery: Subquery) -> Result<Subquery> {
     let LogicalPlan::Projection(Projection { expr, input, .. }) = &*subquery.subquery else {
         return Ok(subquery);
@@ -382,8 +390,8 @@ fn renamed(subquery: Subquery) -> Result<Subquery> {
     })
 }
 
-/// Rejects correlated subqueries with an `offset`, or with a condition about a total: a join would ignore the `offset`, and would not
-/// aggregate an empty group.
+/// Rejects correlated subqueries with an `offset`, or with a condition about a total: a join would
+/// ignore the `offset`, and would not aggregate an empty group.
 fn reject_lost_rows(subquery: &Subquery) -> Result<()> {
     let loses_rows = |plan: &LogicalPlan| {
         Ok(match plan {
@@ -409,7 +417,8 @@ fn has_limit(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|plan| Ok(matches!(plan, LogicalPlan::Limit(_))))
 }
 
-/// For a condition with a subquery that is left in an optimized plan: why it cannot run, and what to write instead.
+/// For a condition with a subquery that is left in an optimized plan: why it cannot run, and what
+/// to write instead.
 pub(crate) fn left_membership(
     expr: &Expr,
     plan: &LogicalPlan,
@@ -438,7 +447,8 @@ pub(crate) fn left_membership(
         (CORRELATED, USE_JOIN)
     } else {
         (
-            "`exists` and `in (select …)` are allowed only in `where`, in `having` and among the selected columns",
+            "`exists` and `in (select …)` are allowed only in `where`, in `having` and among the \
+             selected columns",
             "select it as a column in a subquery, and use this column in the outer `select`",
         )
     })

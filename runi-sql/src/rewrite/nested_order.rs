@@ -1,7 +1,8 @@
 //! The order of structs and lists.
 //!
-//! A null inside of them is the greatest value when DataFusion sorts, but the smallest one when it compares them. So comparisons get an order
-//! of their own, and `max(a)` becomes `first_value(a order by a desc)`.
+//! A null inside of them is the greatest value when DataFusion sorts, but the smallest one when it
+//! compares them. So comparisons get an order of their own, and `max(a)` becomes
+//! `first_value(a order by a desc)`.
 
 use crate::messages::rejected;
 use arrow::array::{ArrayRef, Int8Array, make_comparator};

@@ -1,7 +1,8 @@
 //! Types of outer columns in subqueries.
 //!
-//! A subquery keeps the type that a column of the outer query had when it was planned. Type coercion can change it later: the first part of a
-//! `union` gives its columns their types, until the other parts are considered. The subquery would then compare values of different types.
+//! A subquery keeps the type that a column of the outer query had when it was planned. Type
+//! coercion can change it later: the first part of a `union` gives its columns their types, until
+//! the other parts are considered. The subquery would then compare values of different types.
 
 use super::coercion::coerce_plan;
 use crate::planner::visit_expressions;
@@ -14,7 +15,8 @@ use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
 use std::sync::Arc;
 
-/// Gives all outer columns the types that they have after type coercion. A plan without outdated types stays as it is.
+/// Gives all outer columns the types that they have after type coercion. A plan without outdated
+/// types stays as it is.
 ///
 /// # Errors
 /// When the types of a subquery do not fit together.

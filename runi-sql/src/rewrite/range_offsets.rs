@@ -1,7 +1,8 @@
-//! The offsets of `range` frames, as in `over (order by day range between 6 preceding and current row)`.
+//! The offsets of `range` frames, as in
+//! `over (order by day range between 6 preceding and current row)`.
 //!
-//! DataFusion converts an offset to the type of the column. So `6` becomes six months for a date, `0.005` becomes `0.01` for a price, and `200`
-//! becomes unbounded for an `int8`.
+//! DataFusion converts an offset to the type of the column. So `6` becomes six months for a date,
+//! `0.005` becomes `0.01` for a price, and `200` becomes unbounded for an `int8`.
 
 use crate::messages::rejected;
 use arrow::datatypes::{DataType as ArrowType, IntervalUnit, TimeUnit};
@@ -12,8 +13,8 @@ use runi_io::types::type_name;
 
 const DAY: i64 = 86_400_000_000_000;
 
-/// Gives the offsets a form that DataFusion converts correctly. If the type of the column is too small for one, casts the column in
-/// `order by`. Returns whether it changed anything.
+/// Gives the offsets a form that DataFusion converts correctly. If the type of the column is too
+/// small for one, casts the column in `order by`. Returns whether it changed anything.
 ///
 /// # Errors
 /// When an offset cannot be added to the values of the column.

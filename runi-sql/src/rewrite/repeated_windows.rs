@@ -1,7 +1,9 @@
-//! Window functions that become equal when DataFusion simplifies them: `max(n) over w` and `max(case when true then n end) over w`.
+//! Window functions that become equal when DataFusion simplifies them: `max(n) over w` and
+//! `max(case when true then n end) over w`.
 //!
-//! DataFusion computes equal expressions once, below the plan that has them. A window function cannot be there, so the `select` would fail in
-//! every run (DataFusion 55). [`RepeatedWindows`] computes it once in its own plan, and copies the column.
+//! DataFusion computes equal expressions once, below the plan that has them. A window function
+//! cannot be there, so the `select` would fail in every run (DataFusion 55). [`RepeatedWindows`]
+//! computes it once in its own plan, and copies the column.
 
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, Result};
@@ -67,7 +69,8 @@ impl OptimizerRule for RepeatedWindows {
     }
 }
 
-/// The window functions of the plans directly below, which DataFusion compares too, and their columns.
+/// The window functions of the plans directly below, which DataFusion compares too, and their
+/// columns.
 fn columns_below(mut plan: &LogicalPlan) -> Vec<(&Expr, Column)> {
     let mut found = Vec::new();
     while let LogicalPlan::Window(window) = plan {

@@ -1,4 +1,5 @@
-//! Expressions for which DataFusion returns a wrong value. They are replaced by others with the same meaning.
+//! Expressions for which DataFusion returns a wrong value. They are replaced by others with the
+//! same meaning.
 
 use super::guarded::can_fail;
 use super::nested_order::with_nested_order;
@@ -65,8 +66,9 @@ pub(crate) fn with_right_values(expr: Expr, schema: &DFSchema) -> Result<Transfo
     })
 }
 
-/// Changes `case when a then b else false end` to `case true when a …` if `b` can fail. DataFusion simplifies the first form to `a and b`, and
-/// then evaluates `b` in rows where `a` is false (apache/datafusion#25136).
+/// Changes `case when a then b else false end` to `case true when a …` if `b` can fail. DataFusion
+/// simplifies the first form to `a and b`, and then evaluates `b` in rows where `a` is false
+/// (apache/datafusion#25136).
 fn with_lazy_branches(mut case: Case, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let Some((_, first)) = case.when_then_expr.first() else {
         return Ok(Transformed::no(Expr::Case(case)));
@@ -85,8 +87,9 @@ fn with_lazy_branches(mut case: Case, schema: &DFSchema) -> Result<Transformed<E
     Ok(Transformed::new_transformed(Expr::Case(case), is_fallible))
 }
 
-/// Changes `sum(a) filter (where b)` to `sum(case when b then a end) filter (where b)` if `a` can fail. With `group by`, DataFusion evaluates
-/// `a` in all rows (apache/datafusion#24443). Returns whether it changed anything.
+/// Changes `sum(a) filter (where b)` to `sum(case when b then a end) filter (where b)` if `a` can
+/// fail. With `group by`, DataFusion evaluates `a` in all rows (apache/datafusion#24443). Returns
+/// whether it changed anything.
 fn with_lazy_arguments(params: &mut AggregateFunctionParams, schema: &DFSchema) -> bool {
     let Some(filter) = &params.filter else {
         return false;
@@ -100,7 +103,8 @@ fn with_lazy_arguments(params: &mut AggregateFunctionParams, schema: &DFSchema) 
     changed
 }
 
-/// `ceil(99.5)` has one more digit than its argument, but DataFusion keeps the type of the argument.
+/// `ceil(99.5)` has one more digit than its argument, but DataFusion keeps the type of the
+/// argument.
 fn with_one_more_digit(
     mut function: ScalarFunction,
     schema: &DFSchema,
@@ -130,7 +134,8 @@ fn with_one_more_digit(
     ))
 }
 
-/// DataFusion simplifies `x in (1) and x in (2)` to false, and `x ~ '.*'` to `x is not null`, although both are null if `x` is.
+/// DataFusion simplifies `x in (1) and x in (2)` to false, and `x ~ '.*'` to `x is not null`,
+/// although both are null if `x` is.
 fn with_null(mut binary: BinaryExpr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match binary.op {
         Operator::And | Operator::Or => {
@@ -169,7 +174,8 @@ fn listed(expr: &Expr) -> Option<&Expr> {
     }
 }
 
-/// Makes `-0.0` and `0.0` equal in sort keys, so that the next key decides. Returns whether it changed anything.
+/// Makes `-0.0` and `0.0` equal in sort keys, so that the next key decides. Returns whether it
+/// changed anything.
 pub(super) fn with_equal_zeros(keys: &mut [SortExpr], schema: &DFSchema) -> Result<bool> {
     let Some((_, keys)) = keys.split_last_mut() else {
         return Ok(false);
@@ -181,7 +187,8 @@ pub(super) fn with_equal_zeros(keys: &mut [SortExpr], schema: &DFSchema) -> Resu
     Ok(changed)
 }
 
-/// Adds zero to a float, because `nullif`, windows and sorts treat `-0.0` and `0.0` as different values. Returns whether it changed anything.
+/// Adds zero to a float, because `nullif`, windows and sorts treat `-0.0` and `0.0` as different
+/// values. Returns whether it changed anything.
 fn without_negative_zero(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
     let zero = match expr.get_type(schema)? {
         ArrowType::Float32 => lit(0.0_f32),
@@ -192,8 +199,8 @@ fn without_negative_zero(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
     Ok(true)
 }
 
-/// Replaces `lead(x) ignore nulls` by `lag` in the reverse order, because DataFusion looks ahead only as far as the next batch
-/// (apache/datafusion#25471). Returns whether it changed anything.
+/// Replaces `lead(x) ignore nulls` by `lag` in the reverse order, because DataFusion looks ahead
+/// only as far as the next batch (apache/datafusion#25471). Returns whether it changed anything.
 fn look_back(window: &mut WindowFunction) -> bool {
     let WindowFunctionDefinition::WindowUDF(function) = &window.fun else {
         return false;
@@ -218,8 +225,8 @@ fn look_back(window: &mut WindowFunction) -> bool {
     true
 }
 
-/// Computes window functions apart from each other if [`look_back`] has given them different orders. DataFusion sorts the rows only once for
-/// all functions of a plan.
+/// Computes window functions apart from each other if [`look_back`] has given them different
+/// orders. DataFusion sorts the rows only once for all functions of a plan.
 pub(super) fn split_windows(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| {
         let LogicalPlan::Window(window) = &plan else {

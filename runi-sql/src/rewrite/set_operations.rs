@@ -1,7 +1,7 @@
 //! `except all` and `intersect all`, which count copies: three equal rows except one are two.
 //!
-//! DataFusion plans them as joins, which only ask whether a row is on the other side. So both sides get a column that numbers the copies of
-//! each row, and the join compares it too.
+//! DataFusion plans them as joins, which only ask whether a row is on the other side. So both sides
+//! get a column that numbers the copies of each row, and the join compares it too.
 
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, NullEquality, Result};
@@ -11,7 +11,8 @@ use datafusion::logical_expr::{
 };
 use std::sync::Arc;
 
-/// Numbers the copies on both sides of each `except all` and `intersect all`. The plan must come directly from the planner.
+/// Numbers the copies on both sides of each `except all` and `intersect all`. The plan must come
+/// directly from the planner.
 pub(crate) fn number_copies(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|plan| match plan {
         LogicalPlan::Join(join) if counts_copies(&join) => {
@@ -42,8 +43,8 @@ pub(crate) fn number_copies(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan.data)
 }
 
-/// Whether the planner made the join from `except` or `intersect`: no other join treats nulls as equal. Without `all`, its left side is
-/// distinct, so that there are no copies to count.
+/// Whether the planner made the join from `except` or `intersect`: no other join treats nulls as
+/// equal. Without `all`, its left side is distinct, so that there are no copies to count.
 fn counts_copies(join: &Join) -> bool {
     matches!(join.join_type, JoinType::LeftSemi | JoinType::LeftAnti)
         && join.null_equality == NullEquality::NullEqualsNull

@@ -1,6 +1,7 @@
 //! `@min_group`: leaves out groups with few distinct values of a column.
 //!
-//! The filter is directly above the `group by`, so totals over the remaining groups do not include the small ones either.
+//! The filter is directly above the `group by`, so totals over the remaining groups do not include
+//! the small ones either.
 
 use crate::analysis::lineage::PlanLineage;
 use crate::engine::DataFusionEngine;
@@ -25,7 +26,8 @@ const SIZE: &str = "runi_group_size";
 /// Adds the filter to the plan of a `select`, and counts the groups that it leaves out.
 ///
 /// # Errors
-/// When the outermost `select` has no groups, or no such column. The message continues the sentence "the groups cannot be counted: …".
+/// When the outermost `select` has no groups, or no such column. The message continues the sentence
+/// "the groups cannot be counted: …".
 pub fn suppress_small_groups(
     plan: LogicalPlan,
     floor: &MinGroup,
@@ -54,7 +56,8 @@ pub fn suppress_small_groups(
     }
 }
 
-/// The source columns that tell the members of a group apart, in a plan for which [`suppress_small_groups`] succeeds.
+/// The source columns that tell the members of a group apart, in a plan for which
+/// [`suppress_small_groups`] succeeds.
 pub(crate) fn members(plan: &LogicalPlan, floor: &MinGroup) -> Vec<ColumnRef> {
     let LogicalPlan::Aggregate(Aggregate { input, .. }) = plan else {
         return plan
@@ -95,7 +98,8 @@ fn filter(
         .any(|expr| expr.exists(has_filter).unwrap_or(true))
     {
         return plan_err!(
-            "an aggregate with `filter` has fewer members than its group; filter in an earlier step"
+            "an aggregate with `filter` has fewer members than its group; filter in an earlier \
+             step"
         );
     }
 

@@ -1,7 +1,8 @@
 //! `x is true`, `x is unknown` and similar tests.
 //!
-//! They are never null, but DataFusion's operators for them say that they could be. `select distinct x is true` then fails (DataFusion 55).
-//! [`rewrite_truth_tests`] replaces them by expressions with the same result.
+//! They are never null, but DataFusion's operators for them say that they could be.
+//! `select distinct x is true` then fails (DataFusion 55). [`rewrite_truth_tests`] replaces them by
+//! expressions with the same result.
 
 use crate::planner::rewrite_expressions;
 use datafusion::common::Result;

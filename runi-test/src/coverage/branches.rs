@@ -1,6 +1,8 @@
-//! Finds the `case` expressions in SQL, and writes SQL that says which of their branches each row takes.
+//! Finds the `case` expressions in SQL, and writes SQL that says which of their branches each row
+//! takes.
 //!
-//! It copies parts of the text between tokens, so the engine reads the conditions exactly as it reads the original.
+//! It copies parts of the text between tokens, so the engine reads the conditions exactly as it
+//! reads the original.
 
 use runi_model::sql::quote_name;
 use sqlparser::dialect::GenericDialect;
@@ -23,9 +25,11 @@ const JOINS: [&str; 10] = [
 pub(super) struct CaseExpression {
     /// The offset and the text of each `when …`, and of `else`.
     pub(super) branches: Vec<(usize, String)>,
-    /// An expression for the index of the branch. It is null if an outer `case` or the `filter` of an aggregate leaves the row out.
+    /// An expression for the index of the branch. It is null if an outer `case` or the `filter` of
+    /// an aggregate leaves the row out.
     pub(super) taken: String,
-    /// In a `select`: queries that return [`BRANCH`]. Which of them are valid depends on what is aggregated, and the first valid one is right.
+    /// In a `select`: queries that return [`BRANCH`]. Which of them are valid depends on what is
+    /// aggregated, and the first valid one is right.
     pub(super) queries: Vec<String>,
 }
 
@@ -152,7 +156,8 @@ impl<'t> BranchScanner<'t> {
             .collect()
     }
 
-    /// The start of a `case` with its conditions before the token `until`. `result` gives the value of each.
+    /// The start of a `case` with its conditions before the token `until`. `result` gives the value
+    /// of each.
     fn conditions(
         &self,
         case: usize,
@@ -227,8 +232,8 @@ impl<'t> BranchScanner<'t> {
         })
     }
 
-    /// The `when`, `then` or `else` before a token that is directly in a `case`. The operand and the first condition have none, because they
-    /// are always evaluated.
+    /// The `when`, `then` or `else` before a token that is directly in a `case`. The operand and
+    /// the first condition have none, because they are always evaluated.
     fn conditional_part(&self, at: usize) -> Option<usize> {
         let case = self
             .parent(at)
@@ -295,7 +300,8 @@ impl<'t> BranchScanner<'t> {
         let (from, filter, group) = (clause("from"), clause("where"), clause("group"));
 
         let branch = quote_name(BRANCH);
-        // One more column of the query itself. It is evaluated for each group if the query has groups.
+        // One more column of the query itself. It is evaluated for each group if the query has
+        // groups.
         let as_column = |until: usize| {
             format!(
                 "select {branch} from ({}, {taken} as {branch} {}) as probe",
@@ -343,8 +349,8 @@ impl<'t> BranchScanner<'t> {
         )
     }
 
-    /// For a token in the condition of a join: a query for the pairs of rows that satisfy the other parts of its `and`. `tokens` are those of
-    /// the `select`, and `from` is its clause.
+    /// For a token in the condition of a join: a query for the pairs of rows that satisfy the other
+    /// parts of its `and`. `tokens` are those of the `select`, and `from` is its clause.
     fn for_pairs(
         &self,
         tokens: &[usize],

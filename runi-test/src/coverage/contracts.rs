@@ -289,11 +289,13 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
     found
 }
 
-/// Whether a row of a test that passes may break the rule here. `sources` are the contracts of all sources.
+/// Whether a row of a test that passes may break the rule here. `sources` are the contracts of all
+/// sources.
 fn can_break(rule: &RuleInfo, used: ContractApplication<'_>, sources: &[&str]) -> bool {
     let name = rule.columns.first().map_or("", String::as_str);
     let ty = used.contract.field(name).map(|field| &field.ty);
-    // The schema of a step already has what its contract proves, but that of a sink's input has not.
+    // The schema of a step already has what its contract proves, but that of a sink's input has
+    // not.
     let input = used.sink.and_then(|_| used.node.schema.get(name));
     rule.on_fail != OnFail::Fail
         && match rule.id {

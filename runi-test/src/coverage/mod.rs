@@ -1,7 +1,8 @@
 //! Finds out which parts of scenarios, steps and contracts the rows of the tests reach.
 //!
-//! Each test runs once more, as a variant of its pipeline with additional nodes that count rows. The record of this run has all numbers. So
-//! the engine knows nothing about coverage, and the outcome of a test cannot depend on it.
+//! Each test runs once more, as a variant of its pipeline with additional nodes that count rows.
+//! The record of this run has all numbers. So the engine knows nothing about coverage, and the
+//! outcome of a test cannot depend on it.
 
 mod branches;
 mod contracts;
@@ -85,7 +86,8 @@ pub struct CoverageItem {
     pub owner: String,
     /// The name of a step, a sink, a field or a rule, or the SQL of a condition.
     pub subject: String,
-    /// `true` or `false` for a guard, `kept` or `dropped` for a filter, the value of an `enum`, or the title of a rule.
+    /// `true` or `false` for a guard, `kept` or `dropped` for a filter, the value of an `enum`, or
+    /// the title of a rule.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub outcome: String,
     /// The number of rows in all tests.
@@ -142,7 +144,8 @@ impl CoverageRatio {
         )
     }
 
-    /// Rounded down to one decimal place, so that 100 means all. It is 100 if there is nothing to cover.
+    /// Rounded down to one decimal place, so that 100 means all. It is 100 if there is nothing to
+    /// cover.
     #[must_use]
     pub fn percent(self) -> f64 {
         (self.covered * 1000)
@@ -178,7 +181,8 @@ pub struct PartialRun {
 }
 
 impl CoverageReport {
-    /// Measures what `tests` cover of the selected scenarios and steps, and of the steps and contracts that these use.
+    /// Measures what `tests` cover of the selected scenarios and steps, and of the steps and
+    /// contracts that these use.
     #[must_use]
     pub fn measure(
         suite: &TestSuite<'_>,

@@ -1,7 +1,8 @@
 //! Lists what can be covered in a scenario or a step, and adds the nodes that count its rows.
 //!
-//! Such a node is a *probe*. It reads the same rows as a step, and nothing reads it. It computes the number of the branch that each row takes,
-//! and has one condition with the policy `warn` for each number. So the record says how many rows took each branch.
+//! Such a node is a *probe*. It reads the same rows as a step, and nothing reads it. It computes
+//! the number of the branch that each row takes, and has one condition with the policy `warn` for
+//! each number. So the record says how many rows took each branch.
 
 use super::branches::{self, BRANCH};
 use super::{CoverageItem, CoverageKind};
@@ -103,7 +104,8 @@ pub(super) struct CoveragePlan {
     pub(super) counters: Vec<(CoverageItem, CoverageCounter)>,
     /// Their ids are set in [`Self::variant`].
     probes: Vec<PipelineNode>,
-    /// Further rules of contracts, which count as the conditions of probes do. They are listed by the name of their contract.
+    /// Further rules of contracts, which count as the conditions of probes do. They are listed by
+    /// the name of their contract.
     pub(super) rules: Vec<(String, ContractRule)>,
 }
 
@@ -293,7 +295,8 @@ impl CoveragePlan {
                         return None;
                     };
                     let input = pipeline.sinks.iter().find(|sink| sink.name == name)?.input;
-                    // A row that breaks a check reaches no sink, and a row goes only to the first sink that matches.
+                    // A row that breaks a check reaches no sink, and a row goes only to the first
+                    // sink that matches.
                     let checks = pipeline
                         .checks
                         .iter()
@@ -531,7 +534,8 @@ impl CoveragePlan {
         }
     }
 
-    /// Counts the rows at a position of a row-level step by the value of `taken`, which is an index of `items`.
+    /// Counts the rows at a position of a row-level step by the value of `taken`, which is an index
+    /// of `items`.
     fn in_step(
         &mut self,
         site: StepSite<'_>,

@@ -1,13 +1,15 @@
 //! Finds tests that read real sensitive rows.
 //!
-//! The privacy proof covers outputs, but not the number of rows for which a condition such as `email like 'a%'` is true.
+//! The privacy proof covers outputs, but not the number of rows for which a condition such as
+//! `email like 'a%'` is true.
 
 use crate::case::TestCase;
 use runi_model::glob::{is_glob, matcher};
 use runi_model::ir::{NodeKind, Pipeline, PipelineNode};
 use std::path::{Path, PathBuf};
 
-/// A source of a golden that has sensitive columns and no `input`, or whose `input` is read by a sensitive source of any of the `pipelines`.
+/// A source of a golden that has sensitive columns and no `input`, or whose `input` is read by a
+/// sensitive source of any of the `pipelines`.
 pub(super) fn source<'c>(case: &'c TestCase, pipelines: &[Pipeline]) -> Option<&'c str> {
     let real = || {
         pipelines
@@ -49,7 +51,8 @@ fn share_files(root: &Path, source: &str, input: &str) -> bool {
         name.strip_prefix(&source)
             .is_ok_and(|rest| glob.as_ref().is_none_or(|glob| glob.is_match(rest)))
     };
-    // A link in the source's directory leads out of it, so each part of the path is tried with and without its links.
+    // A link in the source's directory leads out of it, so each part of the path is tried with and
+    // without its links.
     let mut names = input.ancestors().filter_map(|start| {
         Some(
             start

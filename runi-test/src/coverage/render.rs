@@ -145,8 +145,8 @@ impl CoverageReport {
         })
     }
 
-    /// A tracefile of LCOV. A line is hit if one of its items is covered, and each item other than a step is a branch. `prefix` is the
-    /// workspace's directory in its repository.
+    /// A tracefile of LCOV. A line is hit if one of its items is covered, and each item other than
+    /// a step is a branch. `prefix` is the workspace's directory in its repository.
     #[must_use]
     pub fn to_lcov(&self, prefix: &str) -> String {
         let mut out = String::new();

@@ -1,4 +1,5 @@
-//! What a test looks at. A test that does not compare the rows of a sink would pass with any mistake in a step, so it does not cover one.
+//! What a test looks at. A test that does not compare the rows of a sink would pass with any
+//! mistake in a step, so it does not cover one.
 
 use super::plan::CoverageCounter;
 use super::{CoverageItem, CoverageKind};

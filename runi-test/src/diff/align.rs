@@ -13,7 +13,8 @@ const RAREST_CELLS: usize = 3;
 const NEAREST_ROWS: usize = 8;
 /// How often rows without a partner try again.
 const ROUNDS: usize = 8;
-/// The most comparisons for rows that are within the tolerance of several others. After them, a test can fail wrongly, but never pass wrongly.
+/// The most comparisons for rows that are within the tolerance of several others. After them, a
+/// test can fail wrongly, but never pass wrongly.
 const MAX_COMPARISONS: usize = 10_000_000;
 
 /// A finite value to which a tolerance applies.
@@ -56,7 +57,8 @@ impl RowPairs {
         (self.actual[expected], self.expected[actual]) = (Some(actual), Some(expected));
     }
 
-    /// The pairs that have to move so that both tables have the same order: all except a longest increasing subsequence.
+    /// The pairs that have to move so that both tables have the same order: all except a longest
+    /// increasing subsequence.
     pub(super) fn moved(&self) -> Vec<(usize, usize)> {
         let pairs: Vec<(usize, usize)> = self
             .actual
@@ -129,14 +131,16 @@ impl ComparedTables {
             && (0..self.measures.len()).all(|column| self.is_same_cell(expected, actual, column))
     }
 
-    /// Pairs equal rows. Then pairs the others by the columns `key`, or by similarity if there are none.
+    /// Pairs equal rows. Then pairs the others by the columns `key`, or by similarity if there are
+    /// none.
     pub(super) fn pairs(&self, key: &[usize], is_ordered: bool) -> RowPairs {
         let mut pairs = RowPairs {
             actual: vec![None; self.expected.len()],
             expected: vec![None; self.actual.len()],
         };
 
-        // If the order is the same, it has to decide between rows that are within the tolerance of each other.
+        // If the order is the same, it has to decide between rows that are within the tolerance of
+        // each other.
         if self.expected.len() == self.actual.len()
             && (0..self.actual.len()).all(|row| self.is_same_row(row, row))
         {
@@ -301,7 +305,8 @@ impl ComparedTables {
         }
     }
 
-    /// Pairs the most similar rows first. Unless they have the same key, they must share half of their cells.
+    /// Pairs the most similar rows first. Unless they have the same key, they must share half of
+    /// their cells.
     fn pair_similar(
         &self,
         (mut expected, mut actual): RowCandidates,

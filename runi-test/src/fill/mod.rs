@@ -1,7 +1,8 @@
-//! Generates values for columns that an example omits: always the same ones, valid, and unique where they have to be.
+//! Generates values for columns that an example omits: always the same ones, valid, and unique
+//! where they have to be.
 //!
-//! Candidates are generated from the type and rules of a field, the simplest first. The engine's own rules then select the valid ones, so
-//! a generated value never fails a rule of its field.
+//! Candidates are generated from the type and rules of a field, the simplest first. The engine's
+//! own rules then select the valid ones, so a generated value never fails a rule of its field.
 
 mod ordered;
 mod text;
@@ -31,11 +32,12 @@ pub struct ExampleSource<'a> {
     pub table: TestTable,
 }
 
-/// Adds the fields that each table omits. Optional fields are null, references get values of the table that they refer to, and all
-/// others get generated values.
+/// Adds the fields that each table omits. Optional fields are null, references get values of the
+/// table that they refer to, and all others get generated values.
 ///
 /// # Errors
-/// The contract lacks a column of the example, or no valid values were found for a field, so that the example has to include it.
+/// The contract lacks a column of the example, or no valid values were found for a field, so that
+/// the example has to include it.
 pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), TestError> {
     let mut references = Vec::new();
     for (at, source) in sources.iter_mut().enumerate() {
@@ -71,7 +73,8 @@ pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), TestError> {
         }
     }
 
-    // The column to which a reference refers may be a reference itself, which has to be filled first.
+    // The column to which a reference refers may be a reference itself, which has to be filled
+    // first.
     while !references.is_empty() {
         let before = references.len();
         let mut waiting = Vec::new();
@@ -168,7 +171,8 @@ fn add_column(
         return Err(too_few(contract, field, values.len(), rows));
     }
 
-    // The columns of a key are combined like the digits of a number: the first one changes with each row.
+    // The columns of a key are combined like the digits of a number: the first one changes with
+    // each row.
     let before = key.iter().flat_map(|key| {
         key.columns
             .iter()

@@ -38,7 +38,8 @@ pub(super) fn candidates(field: &Field, wanted: usize) -> Result<Vec<String>, Te
     to_texts(&from_integers(values, &ty)?)
 }
 
-/// Values between the bounds, from `scale.start` or the nearest valid value. If the range is too small for `scale.step`, the step is 1.
+/// Values between the bounds, from `scale.start` or the nearest valid value. If the range is too
+/// small for `scale.step`, the step is 1.
 fn spread(scale: &IntegerScale, lo: i128, hi: i128, wanted: usize) -> Vec<i128> {
     let (least, most) = (lo.max(scale.least), hi.min(scale.most));
     if least > most {
@@ -93,7 +94,8 @@ fn floats(lo: f64, hi: f64, wanted: usize) -> Vec<f64> {
     if !lo.is_finite() {
         return steps(hi.floor() - last, 1.0);
     }
-    // Strictly between the bounds, because `float32` may not represent the bounds exactly. Values with few digits are tried first.
+    // Strictly between the bounds, because `float32` may not represent the bounds exactly. Values
+    // with few digits are tried first.
     let step = (hi - lo) / (wanted as f64 + 1.0);
     let exact: Vec<f64> = steps(lo + step, step);
     let short = exact

@@ -6,7 +6,8 @@ use crate::synth::pattern::MAX_LENGTH;
 use crate::synth::text::{StringGenerator, lengths};
 use runi_model::contract::Field;
 
-/// How many texts of one form are generated in addition to the wanted ones, before the next form is tried.
+/// How many texts of one form are generated in addition to the wanted ones, before the next form is
+/// tried.
 const SPARE: usize = 100;
 
 /// Texts that may be valid: those of synthetic data for a format or a pattern, or else plain words.

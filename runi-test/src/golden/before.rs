@@ -1,6 +1,7 @@
 //! `before=`: lets a sink write to a temporary table that has rows already.
 //!
-//! The table is a Delta table, whatever the sink's own type is, so the engine applies the write mode as it does in a real run.
+//! The table is a Delta table, whatever the sink's own type is, so the engine applies the write
+//! mode as it does in a real run.
 
 use super::GoldenProblem;
 use crate::capture::CaptureError;
@@ -98,7 +99,8 @@ impl InitialRows {
             }
         }
 
-        // A table that only appends can have a key twice, and so can one that replaces rows by other columns.
+        // A table that only appends can have a key twice, and so can one that replaces rows by
+        // other columns.
         let (by, key) = (sink.mode.key(), super::key_of(sink));
         if !by.is_empty()
             && by.iter().all(|name| key.contains(name))
@@ -113,7 +115,8 @@ impl InitialRows {
         Ok(Self::new(sink, rows))
     }
 
-    /// Writes the rows to `directory`. Changes `pipeline` so that the sink adds to them, and that `previous` sources read them.
+    /// Writes the rows to `directory`. Changes `pipeline` so that the sink adds to them, and that
+    /// `previous` sources read them.
     pub(crate) fn prepare(
         &self,
         pipeline: &mut Pipeline,
@@ -158,7 +161,8 @@ impl InitialRows {
         read_output(Path::new(&file.path))
     }
 
-    /// Copies rows with the columns of the sink. They are masked already, so the rules of its contract do not apply to them.
+    /// Copies rows with the columns of the sink. They are masked already, so the rules of its
+    /// contract do not apply to them.
     fn copy(
         &self,
         from: DataLocation,

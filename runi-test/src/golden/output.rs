@@ -1,4 +1,5 @@
-//! The rows that a golden is compared with: those of a sink, of the quarantine, or the counts of the run.
+//! The rows that a golden is compared with: those of a sink, of the quarantine, or the counts of
+//! the run.
 
 use crate::capture::CapturedRun;
 use crate::error::TestError;

@@ -74,7 +74,8 @@ impl<'a> GoldenUpdates<'a> {
         }
     }
 
-    /// The positions of the results that can be accepted now. It is empty at the end. Goldens that cannot be updated become broken.
+    /// The positions of the results that can be accepted now. It is empty at the end. Goldens that
+    /// cannot be updated become broken.
     pub fn next_round(&mut self, results: &mut [TestResult]) -> Vec<usize> {
         loop {
             let is_open = |at: &usize| results[*at].is_pending() && !self.offered.contains(at);
@@ -94,7 +95,8 @@ impl<'a> GoldenUpdates<'a> {
 
             if now.is_empty() {
                 for (golden, at) in later {
-                    let why = "depends on goldens that read each other's files in a circle; give the first one an input of its own";
+                    let why = "depends on goldens that read each other's files in a circle; give \
+                         the first one an input of its own";
                     results[at].outcome = TestOutcome::Broken {
                         message: format!("{}: `{}` {why}", SAME_TARGET.id, golden.node.output),
                     };
@@ -141,7 +143,8 @@ impl<'a> GoldenUpdates<'a> {
         );
     }
 
-    /// Runs the goldens again whose files were written. Returns the locations of those that read one of them, but are not selected.
+    /// Runs the goldens again whose files were written. Returns the locations of those that read
+    /// one of them, but are not selected.
     pub fn end_round(&mut self, results: &mut [TestResult]) -> Vec<String> {
         let written = std::mem::take(&mut self.written);
         let mut unselected = Vec::new();
@@ -196,7 +199,8 @@ impl<'a> GoldenUpdates<'a> {
         };
         let path = &golden.node.output;
         Some(format!(
-            "`{path}` was not written, because a second run has another output; compute it only from the input, or {advice}"
+            "`{path}` was not written, because a second run has another output; compute it only \
+             from the input, or {advice}"
         ))
     }
 
@@ -209,7 +213,8 @@ impl<'a> GoldenUpdates<'a> {
         let other = others
             .find(|other| matches!(self.judge(other, rows), Some(TestOutcome::Failed { .. })))?;
         Some(format!(
-            "{}: the goldens at {} and {} need different rows in `{}`; give one of them another `output=`",
+            "{}: the goldens at {} and {} need different rows in `{}`; give one of them another \
+             `output=`",
             SAME_TARGET.id,
             golden.test.place(),
             other.test.place(),

@@ -1,4 +1,5 @@
-//! The mutants of the arguments with which a scenario uses a reusable step, and of the defaults that it relies on.
+//! The mutants of the arguments with which a scenario uses a reusable step, and of the defaults
+//! that it relies on.
 
 use super::clause::schemas;
 use super::edit::{PipelineEdit, views};
@@ -169,7 +170,8 @@ fn meaning(typer: SqlTyper<'_>, rows: &RowsNode, input: &RowFacts) -> Option<Vec
     forms.into_iter().collect()
 }
 
-/// The argument that replaces one, and its text: the next value of its type, or the most similar other column of its type.
+/// The argument that replaces one, and its text: the next value of its type, or the most similar
+/// other column of its type.
 fn other(old: &SqlBinding, input: &Schema) -> Option<(String, SqlBinding)> {
     match old {
         SqlBinding::Value { ty, text } => {

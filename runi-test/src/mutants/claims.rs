@@ -1,4 +1,5 @@
-//! The statements about rows under which a change of an SQL text has no effect. `clause` proves them.
+//! The statements about rows under which a change of an SQL text has no effect. `clause` proves
+//! them.
 
 use super::tokens::{TokenRange, TokenizedSql};
 
@@ -7,7 +8,8 @@ pub(super) enum EquivalenceClaim {
     Any(Vec<EquivalenceClaim>),
     /// Two comparisons of the same values are both never false, or both never true.
     Agree(String, String),
-    /// The part of an `and` at `own` follows from the others. In a filter, false and null are the same.
+    /// The part of an `and` at `own` follows from the others. In a filter, false and null are the
+    /// same.
     Implied {
         parts: Vec<String>,
         own: usize,
@@ -28,7 +30,8 @@ pub(super) enum EquivalenceClaim {
         value: String,
         places: i8,
     },
-    /// A call returns its first argument if the inner claim holds. It must not turn it into another kind of value, or add places to it.
+    /// A call returns its first argument if the inner claim holds. It must not turn it into another
+    /// kind of value, or add places to it.
     Returns {
         call: String,
         value: String,
@@ -50,7 +53,8 @@ pub(super) enum EquivalenceClaim {
     Partners,
 }
 
-/// The claims under which it does not matter what the comparison at a token says about equal values.
+/// The claims under which it does not matter what the comparison at a token says about equal
+/// values.
 pub(super) fn about_equal_values(tokens: &TokenizedSql<'_>, at: usize) -> Vec<EquivalenceClaim> {
     let span = tokens.around(at, &["and", "or", "not"]);
     let [left, right] = [span.start..at, at + 1..span.end].map(|side| tokens.text(&side));
@@ -127,7 +131,8 @@ pub(super) fn rounded(tokens: &TokenizedSql<'_>, open: usize) -> Option<Equivale
     })
 }
 
-/// The claim under which no row needs the value at a token: it is in a branch that none takes, or follows a value in `coalesce`.
+/// The claim under which no row needs the value at a token: it is in a branch that none takes, or
+/// follows a value in `coalesce`.
 pub(super) fn unreached(tokens: &TokenizedSql<'_>, at: usize) -> Option<EquivalenceClaim> {
     let open = tokens.parent(at)?;
     if tokens.key(open) != "case" {

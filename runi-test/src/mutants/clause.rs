@@ -165,7 +165,8 @@ fn rows_reaching<'r>(
     mut rows: AggregatedView<'r>,
     in_filter: bool,
 ) -> AggregatedView<'r> {
-    // Other claims can be about the argument of a window function, which sees the rows of all branches.
+    // Other claims can be about the argument of a window function, which sees the rows of all
+    // branches.
     if matches!(
         claim,
         EquivalenceClaim::Agree(..)
@@ -196,7 +197,8 @@ fn rows_reaching<'r>(
     rows
 }
 
-/// The parts of the `and` around a token, and the position of its own. `None` unless a row counts only when all of them are true.
+/// The parts of the `and` around a token, and the position of its own. `None` unless a row counts
+/// only when all of them are true.
 fn filter_around(
     tokens: &TokenizedSql<'_>,
     at: usize,
@@ -220,7 +222,8 @@ fn filter_around(
     ))
 }
 
-/// Whether a claim about single rows holds in one view. `in_filter` says that only true matters at its location.
+/// Whether a claim about single rows holds in one view. `in_filter` says that only true matters at
+/// its location.
 fn holds(
     typer: SqlTyper<'_>,
     claim: &EquivalenceClaim,

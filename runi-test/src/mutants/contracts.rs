@@ -1,4 +1,5 @@
-//! The mutants of a contract: its rules, the values of its enums, the limits of its ranges, and its masks.
+//! The mutants of a contract: its rules, the values of its enums, the limits of its ranges, and its
+//! masks.
 
 use super::clause::ClauseRole;
 use super::edit::{ContractHolder, PipelineEdit, SqlSlot};

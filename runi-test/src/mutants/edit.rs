@@ -175,7 +175,8 @@ fn columns(
         .then_some(result.schema)
 }
 
-/// The facts of the rows of a node before its contract, from those of the earlier nodes. `None` if it has a type error.
+/// The facts of the rows of a node before its contract, from those of the earlier nodes. `None` if
+/// it has a type error.
 pub(super) fn output(
     engine: &dyn SqlEngine,
     node: &PipelineNode,
@@ -204,7 +205,8 @@ pub(super) fn output(
     }
 }
 
-/// The pipeline with the edits. `None` if it has a type error: the compiler would find such a mistake, so it says nothing about the tests.
+/// The pipeline with the edits. `None` if it has a type error: the compiler would find such a
+/// mistake, so it says nothing about the tests.
 pub(super) fn mutate(
     engine: &dyn SqlEngine,
     original: &Pipeline,
@@ -317,7 +319,8 @@ fn retype_sink(typer: SqlTyper<'_>, sink: &mut SinkNode, new: &Schema, old: &Sch
         None if new != old => sink.columns = sink_columns(new),
         None => {}
     }
-    // The proofs of the compiler do not hold for a mutant. A null must reach the test, and not break the writer.
+    // The proofs of the compiler do not hold for a mutant. A null must reach the test, and not
+    // break the writer.
     sink.columns
         .iter_mut()
         .for_each(|column| column.nullable = true);

@@ -53,7 +53,8 @@ pub(super) struct RowFacts {
     /// Fields of earlier contracts whose rules the values keep.
     pub(super) fields: Vec<Field>,
     pub(super) references: Vec<ForeignKey>,
-    /// The contract of the source, if these are all of its valid rows. References to the contract find their values in them.
+    /// The contract of the source, if these are all of its valid rows. References to the contract
+    /// find their values in them.
     pub(super) source_of: Option<String>,
 }
 
@@ -465,7 +466,8 @@ impl RowFacts {
         Some(next)
     }
 
-    /// The facts of the chosen rows of a step before each action, and after the last one. `None` if it has a type error.
+    /// The facts of the chosen rows of a step before each action, and after the last one. `None` if
+    /// it has a type error.
     pub(super) fn within(&self, typer: SqlTyper<'_>, rows: &RowsNode) -> Option<Vec<Self>> {
         if !rows
             .when

@@ -1,4 +1,5 @@
-//! An expression of `group by` is repeated in its `select`. The query is valid only if all copies change together.
+//! An expression of `group by` is repeated in its `select`. The query is valid only if all copies
+//! change together.
 
 use super::operators::SqlPatch;
 use super::tokens::{TokenRange, TokenizedSql};

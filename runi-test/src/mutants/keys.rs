@@ -1,4 +1,5 @@
-//! Which columns of a `select` decide the values of others, through keys and the conditions of joins.
+//! Which columns of a `select` decide the values of others, through keys and the conditions of
+//! joins.
 
 use super::facts::is_exact;
 use super::select::SelectAnalysis;
@@ -53,7 +54,8 @@ impl<'s> SelectAnalysis<'s, '_> {
         None
     }
 
-    /// Pairs of columns of which the first decides the second. For a left join, it decides only which row the join can find.
+    /// Pairs of columns of which the first decides the second. For a left join, it decides only
+    /// which row the join can find.
     fn equalities(&self, with_left_joins: bool) -> Vec<(FromColumn<'s>, FromColumn<'s>)> {
         let (tokens, mut pairs) = (self.tokens, Vec::new());
         for (at, table) in self
@@ -197,7 +199,8 @@ impl<'s> SelectAnalysis<'s, '_> {
             || (self.is_grouped() && !self.unnests() && self.grouped().iter().all(is_named))
     }
 
-    /// Whether the aggregate at a token gives the same as the one that replaces it, because each group has one row or one value.
+    /// Whether the aggregate at a token gives the same as the one that replaces it, because each
+    /// group has one row or one value.
     pub(super) fn has_one_value(
         &self,
         call: usize,

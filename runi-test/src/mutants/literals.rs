@@ -19,7 +19,8 @@ pub(super) fn next_number(text: &str) -> Option<String> {
     })
 }
 
-/// For a text that begins with a date: the same with the next day, or with the day before at the end of a month.
+/// For a text that begins with a date: the same with the next day, or with the day before at the
+/// end of a month.
 pub(super) fn other_day(text: &str) -> Option<String> {
     let (month, day, time) = (
         text.get(..8)?,
@@ -41,7 +42,8 @@ pub(super) fn other_day(text: &str) -> Option<String> {
     })
 }
 
-/// How easily two columns are confused: the number of their common words, and of their common first letters.
+/// How easily two columns are confused: the number of their common words, and of their common first
+/// letters.
 pub(super) fn likeness(name: &str, other: &str) -> (usize, usize) {
     let words = other
         .split('_')

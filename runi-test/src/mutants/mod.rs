@@ -1,4 +1,5 @@
-//! Mutation testing: makes small mistakes in compiled pipelines, and reports those that no test notices (ADR 0067).
+//! Mutation testing: makes small mistakes in compiled pipelines, and reports those that no test
+//! notices (ADR 0067).
 //!
 //! ```text
 //! sites, contracts, arguments   the parts of a pipeline that can change, and their locations in the files
@@ -98,8 +99,9 @@ pub struct MutantSet<'a> {
 }
 
 impl<'a> MutantSet<'a> {
-    /// Finds the mutants in the selected scenarios and steps, and in the steps and contracts that these scenarios use. All tests that reach
-    /// a mutant judge it, also those that are not selected. Parts with a `known` fingerprint have no mutants.
+    /// Finds the mutants in the selected scenarios and steps, and in the steps and contracts that
+    /// these scenarios use. All tests that reach a mutant judge it, also those that are not
+    /// selected. Parts with a `known` fingerprint have no mutants.
     ///
     /// # Errors
     /// The results of the tests that fail without a mutant.
@@ -308,7 +310,8 @@ impl<'a> MutantSet<'a> {
     }
 }
 
-/// All scenarios, and all examples of steps. `cases` gets the cases of these examples, by the index of the test.
+/// All scenarios, and all examples of steps. `cases` gets the cases of these examples, by the index
+/// of the test.
 fn subjects(
     suite: &TestSuite<'_>,
     selection: &TestSelection,
@@ -332,7 +335,8 @@ fn subjects(
             | TestDefinition::Properties(pipeline, _) => {
                 of_scenarios.entry(&pipeline.slug).or_default().push(at)
             }
-            // Its expectation follows from the contracts, so it would follow a real mistake in them.
+            // Its expectation follows from the contracts, so it would follow a real mistake in
+            // them.
             TestDefinition::Synthetic(..) => {}
             TestDefinition::StepExample(step, _) => {
                 let Ok(case) = suite.case(test) else { continue };

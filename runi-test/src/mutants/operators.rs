@@ -1,4 +1,5 @@
-//! The changes of an SQL text. An operator may propose a text that is not valid, because each mutant is type-checked.
+//! The changes of an SQL text. An operator may propose a text that is not valid, because each
+//! mutant is type-checked.
 
 use super::claims::{self, EquivalenceClaim, about_equal_values, window_keys};
 use super::groups;
@@ -330,7 +331,8 @@ impl TokenCursor<'_, '_> {
         }
     }
 
-    /// Whether a literal is the position of a column, a part of a type, or a placeholder as in `count(1)` and `exists (select 1 …)`.
+    /// Whether a literal is the position of a column, a part of a type, or a placeholder as in
+    /// `count(1)` and `exists (select 1 …)`.
     fn is_no_value(&self) -> bool {
         let (tokens, at) = (self.tokens, self.at);
         let function = tokens.parent(at).map_or("", |open| tokens.before(open));
@@ -611,7 +613,8 @@ impl TokenCursor<'_, '_> {
         }
     }
 
-    /// Replaces `view.column` by the most similar other column that the text reads from this view, or that it defines for it.
+    /// Replaces `view.column` by the most similar other column that the text reads from this view,
+    /// or that it defines for it.
     fn column(&mut self, scopes: &QueryScopes) {
         let (tokens, at) = (self.tokens, self.at);
         let Some((Some(view), name)) = tokens.column(&(at..at + 3)) else {

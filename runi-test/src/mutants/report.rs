@@ -45,7 +45,8 @@ impl fmt::Display for MutantCounts {
         } = self;
         write!(
             f,
-            "{caught} caught, {survived} survived, {untested} untested, {equivalent} equivalent, {invalid} invalid"
+            "{caught} caught, {survived} survived, {untested} untested, {equivalent} equivalent, \
+             {invalid} invalid"
         )
     }
 }

@@ -49,8 +49,8 @@ impl AggregatedView<'_> {
         }
     }
 
-    /// The parts of an `and` that can stand in for the one at `own`. It may protect a later part from an error, as `x > 0` does for `1 / x`,
-    /// and then the parts from there on come too late.
+    /// The parts of an `and` that can stand in for the one at `own`. It may protect a later part
+    /// from an error, as `x > 0` does for `1 / x`, and then the parts from there on come too late.
     pub(super) fn others<'p>(
         &self,
         typer: SqlTyper<'_>,
@@ -429,7 +429,8 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             .collect()
     }
 
-    /// Whether the output column with this token is read only where `is_allowed` says so. The query around a subquery shows all readers.
+    /// Whether the output column with this token is read only where `is_allowed` says so. The query
+    /// around a subquery shows all readers.
     pub(super) fn is_only_read(&self, at: usize, is_allowed: impl Fn(usize) -> bool) -> bool {
         let tokens = self.tokens;
         let Some((open, item)) = tokens

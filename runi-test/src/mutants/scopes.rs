@@ -1,4 +1,5 @@
-//! The tables that each `select` of a query can read: the views of the step, the tables of `with`, and subqueries.
+//! The tables that each `select` of a query can read: the views of the step, the tables of `with`,
+//! and subqueries.
 
 use super::clause::schemas;
 use super::facts::{RowFacts, SqlTyper};
@@ -75,7 +76,8 @@ impl QueryScopes {
         }
     }
 
-    /// Whether some `select` reads a table that is not understood, for example with a list that renames its columns.
+    /// Whether some `select` reads a table that is not understood, for example with a list that
+    /// renames its columns.
     pub(super) fn has_unknown_tables(&self, tokens: &TokenizedSql<'_>) -> bool {
         let is_known = |select: SelectAnalysis<'_, '_>| {
             select

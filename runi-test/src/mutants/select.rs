@@ -1,4 +1,5 @@
-//! The parts of one `select`, as far as they carry facts from its views to its expressions and to its result.
+//! The parts of one `select`, as far as they carry facts from its views to its expressions and to
+//! its result.
 
 use super::clause::without_qualifier;
 use super::facts::{RowFacts, SqlTyper};
@@ -43,7 +44,8 @@ pub(super) struct SelectAnalysis<'s, 't> {
 }
 
 impl<'s, 't> SelectAnalysis<'s, 't> {
-    /// The innermost `select` that has this token. `None` if its groups add rows with nulls, as `rollup` does.
+    /// The innermost `select` that has this token. `None` if its groups add rows with nulls, as
+    /// `rollup` does.
     pub(super) fn around(
         tokens: &'s TokenizedSql<'t>,
         scopes: &'s QueryScopes,
@@ -112,7 +114,8 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         })
     }
 
-    /// The `select`s that set operations combine at the level of a token. `None` if one of them is not understood.
+    /// The `select`s that set operations combine at the level of a token. `None` if one of them is
+    /// not understood.
     pub(super) fn parts(
         tokens: &'s TokenizedSql<'t>,
         scopes: &'s QueryScopes,
@@ -137,15 +140,16 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         self.tokens.split(&self.from, &[",", "join"])
     }
 
-    /// Whether an expression at a token can name the columns of a table. The condition of a join sees only what has been joined so far.
+    /// Whether an expression at a token can name the columns of a table. The condition of a join
+    /// sees only what has been joined so far.
     pub(super) fn sees(&self, at: usize, table: &TokenRange) -> bool {
         let is_joined =
             |list: &TokenRange| list.contains(&at) && (list.start..=at).contains(&table.start);
         !self.from.contains(&at) || self.tokens.split(&self.from, &[","]).iter().any(is_joined)
     }
 
-    /// The views whose rows an expression at a token reads as they are, with their aliases. Outer joins add nulls to the others, and semi
-    /// and anti joins hide their columns.
+    /// The views whose rows an expression at a token reads as they are, with their aliases. Outer
+    /// joins add nulls to the others, and semi and anti joins hide their columns.
     pub(super) fn views_at(&self, at: usize) -> Vec<(&'t str, &'s RowFacts)> {
         let is_plain = |table: &&TokenRange| {
             self.sees(at, table) && !self.is_outer(table) && !self.has_right_join()
@@ -301,7 +305,8 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 .all(|all| tokens.split(all, &["and"]).iter().any(rejects))
     }
 
-    /// Whether a name at this token can mean an output column, which has other values than the view's column of that name.
+    /// Whether a name at this token can mean an output column, which has other values than the
+    /// view's column of that name.
     pub(super) fn sees_output(&self, at: usize) -> bool {
         let tokens = self.tokens;
         let follows = |words: &[&str]| {

@@ -47,7 +47,8 @@ pub(super) struct MutationSite {
 }
 
 enum SiteContent {
-    /// `compiled` is the range of the text in the SQL of the slot. The compiler may have put a cast around it, or changed its layout.
+    /// `compiled` is the range of the text in the SQL of the slot. The compiler may have put a cast
+    /// around it, or changed its layout.
     Sql {
         text: String,
         slot: SqlSlot,
@@ -620,7 +621,8 @@ fn observable_columns(pipeline: &Pipeline) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// Whether something after an action could see a column that the action removes. A step with a guard keeps its old values, for example.
+/// Whether something after an action could see a column that the action removes. A step with a
+/// guard keeps its old values, for example.
 fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) -> bool {
     let makes = |action: &RowAction| match action {
         RowAction::Assign(assignments) => assignments.iter().any(|(target, _)| target == column),
@@ -667,7 +669,8 @@ fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) 
             .any(|binding| binding.contract.field(column).is_some())
 }
 
-/// For a step that only gives a column another value: the condition for the rows that it would change.
+/// For a step that only gives a column another value: the condition for the rows that it would
+/// change.
 fn changes_value(
     typer: SqlTyper<'_>,
     input: &RowFacts,
@@ -701,7 +704,8 @@ fn changes_value(
         .then(|| format!("{} <> ({}\n)", quote_name(column), value.text))
 }
 
-/// Whether a step leaves a row as it is if this column is null. `within` has the facts before each action, and after the last one.
+/// Whether a step leaves a row as it is if this column is null. `within` has the facts before each
+/// action, and after the last one.
 fn ignores_null(typer: SqlTyper<'_>, rows: &RowsNode, within: &[RowFacts], column: &str) -> bool {
     let (Some(input), Some(output)) = (within.first(), within.last()) else {
         return false;
@@ -739,7 +743,8 @@ fn ignores_null(typer: SqlTyper<'_>, rows: &RowsNode, within: &[RowFacts], colum
         .all(|promise| needs_value(output, &format!("not ({}\n)", promise.sql), &nulls))
 }
 
-/// Whether two columns occur only in one operation such as `(a * b)`. It cannot fail if one of them is null.
+/// Whether two columns occur only in one operation such as `(a * b)`. It cannot fail if one of them
+/// is null.
 fn is_one_operation(sql: &str, columns: &[String], is_null: impl Fn(&String) -> bool) -> bool {
     let tokens = TokenizedSql::new(sql);
     let uses: Vec<usize> = (0..tokens.len())

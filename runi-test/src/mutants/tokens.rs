@@ -1,7 +1,7 @@
 //! The tokens of an SQL text, with their byte ranges and their nesting.
 //!
-//! A mutant is a change of the text, so that it can be shown at its location. The syntax tree of sqlparser has no positions for operators and
-//! keywords, so this module uses its tokens.
+//! A mutant is a change of the text, so that it can be shown at its location. The syntax tree of
+//! sqlparser has no positions for operators and keywords, so this module uses its tokens.
 
 use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Location, Token, Tokenizer};
@@ -168,7 +168,8 @@ impl<'t> TokenizedSql<'t> {
         (self.kind(at) == Some(MutationTokenKind::Word)).then(|| self.token(at).trim_matches('"'))
     }
 
-    /// Goes left from `at` until a token for which `stops` is true, or the start of the group. Returns the last token that it passed.
+    /// Goes left from `at` until a token for which `stops` is true, or the start of the group.
+    /// Returns the last token that it passed.
     pub(super) fn start(&self, mut at: usize, stops: impl Fn(usize) -> bool) -> usize {
         while let Some(before) = at.checked_sub(1) {
             at = match self.items.get(before).and_then(|item| item.partner) {

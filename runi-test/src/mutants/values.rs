@@ -42,7 +42,8 @@ fn results(tokens: &TokenizedSql<'_>, span: &TokenRange) -> Option<Vec<TokenRang
 }
 
 impl RowFacts {
-    /// Adds what follows for a column that an expression has computed from rows with the facts `input`.
+    /// Adds what follows for a column that an expression has computed from rows with the facts
+    /// `input`.
     pub(super) fn computed(
         mut self,
         typer: SqlTyper<'_>,
@@ -151,7 +152,8 @@ impl RowFacts {
         )
     }
 
-    /// Conditions that follow from the texts that a column can have, for the proof of `sql`. `is_known` says whether a condition holds.
+    /// Conditions that follow from the texts that a column can have, for the proof of `sql`.
+    /// `is_known` says whether a condition holds.
     pub(super) fn about_texts(
         &self,
         column: &str,

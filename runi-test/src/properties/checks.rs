@@ -406,7 +406,8 @@ impl<'a> PropertyChecker<'a> {
         }
     }
 
-    /// Rows that a check of the data quarantines would make most assertions false, so these checks are switched off.
+    /// Rows that a check of the data quarantines would make most assertions false, so these checks
+    /// are switched off.
     fn asserts(&self, tables: &[TestTable], first: &CapturedRun) -> PropertyResult {
         let mut pipeline = self.pipeline.clone();
         for node in &mut pipeline.nodes {
@@ -521,8 +522,9 @@ impl<'a> PropertyChecker<'a> {
             .collect()
     }
 
-    /// The sinks whose rows depend on earlier runs, and that should get nothing new from the same input. `append` promises to add its rows,
-    /// and with `since=`, a scenario relies on not reading its input again.
+    /// The sinks whose rows depend on earlier runs, and that should get nothing new from the same
+    /// input. `append` promises to add its rows, and with `since=`, a scenario relies on not
+    /// reading its input again.
     fn tables(&self) -> impl Iterator<Item = &SinkNode> {
         let reads_once = self
             .original
@@ -583,7 +585,8 @@ impl<'a> PropertyChecker<'a> {
                 when,
             );
 
-            // A column may tell when its row was loaded. In a key, or in a table with a history, this adds rows in each run.
+            // A column may tell when its row was loaded. In a key, or in a table with a history,
+            // this adds rows in each run.
             if violation.is_none() && reads_clock(self.original) {
                 let later = with_clock(
                     &without_fail(self.original),
@@ -614,7 +617,8 @@ impl<'a> PropertyChecker<'a> {
         Ok(violations)
     }
 
-    /// A sink that has a field unmasked may also show it in other ways. Masked columns are left out, because the compiler judges them.
+    /// A sink that has a field unmasked may also show it in other ways. Masked columns are left
+    /// out, because the compiler judges them.
     fn sensitive(
         &self,
         number: usize,

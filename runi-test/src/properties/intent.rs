@@ -1,4 +1,5 @@
-//! Tells promises, which have to hold for all valid rows, from checks of the data, which quarantine rows on purpose.
+//! Tells promises, which have to hold for all valid rows, from checks of the data, which quarantine
+//! rows on purpose.
 
 use super::sql::{ResolvedToken, mentions, parts};
 use crate::pipelines::contracts_mut;
@@ -107,7 +108,8 @@ fn decides(rows: &RowsNode, sql: &str, bindings: &SqlBindings, columns: &Pipelin
     })
 }
 
-/// Whether a condition is `column is not null` for a copy of an optional field. This is how a scenario quarantines the rows without a value.
+/// Whether a condition is `column is not null` for a copy of an optional field. This is how a
+/// scenario quarantines the rows without a value.
 fn asks_for_a_value(pipeline: &Pipeline, condition: &RowCondition) -> bool {
     let parts = parts(&condition.sql, &SqlBindings::new());
     let [
@@ -249,7 +251,8 @@ pub(super) fn is_expected(contract: &Contract, rule: &str) -> bool {
             .any(|(name, policy)| name == rule && *policy == Some(OnFail::Quarantine))
 }
 
-/// The pipeline with `quarantine` instead of each `fail`, so that one broken rule does not hide the others.
+/// The pipeline with `quarantine` instead of each `fail`, so that one broken rule does not hide the
+/// others.
 pub(super) fn without_fail(pipeline: &Pipeline) -> Pipeline {
     let relax = |policy: &mut OnFail| *policy = OnFail::Quarantine.min(*policy);
     let mut pipeline = pipeline.clone();

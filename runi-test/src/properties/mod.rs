@@ -1,4 +1,5 @@
-//! Properties: what has to hold for each scenario on any valid rows, so that nobody has to write a test for it.
+//! Properties: what has to hold for each scenario on any valid rows, so that nobody has to write a
+//! test for it.
 //!
 //! ```text
 //! samples  makes the inputs; sql finds the constants and joins for them, and source keeps them valid
@@ -108,7 +109,8 @@ pub(crate) fn check(
         let mut results: Vec<(PipelineProperty, PropertyResult)> = Vec::new();
         match checker.run(&sample.tables) {
             Err(error) => match checker.failure(error) {
-                // The test must not pass if nothing was checked, and each further sample would be as slow.
+                // The test must not pass if nothing was checked, and each further sample would be
+                // as slow.
                 Err(error) if number == 0 || matches!(error, CaptureError::TooSlow { .. }) => {
                     return Err(error.into());
                 }
@@ -144,7 +146,8 @@ pub(crate) fn check(
                 notes.insert(format!("a check was skipped: {error}"));
                 Vec::new()
             });
-            // An invalid row that only causes a warning may break later rules, but must not make the run fail.
+            // An invalid row that only causes a warning may break later rules, but must not make
+            // the run fail.
             for violation in violations
                 .into_iter()
                 .filter(|violation| sample.is_valid || violation.code.id == codes::FAILS.id)
@@ -283,7 +286,8 @@ fn finding(
         code,
         place: format!("{}:{}", last.origin.path, last.origin.line),
         help: format!(
-            "{}; or write `@accept({code},{on} until={until}, because=\"…\", by=\"@who\")` above the scenario",
+            "{}; or write `@accept({code},{on} until={until}, because=\"…\", by=\"@who\")` above \
+             the scenario",
             advice(code)
         ),
         example: example.to_text(&format!("{code} {} {}", last.on, last.rule)),

@@ -9,7 +9,8 @@ use runi_model::ir::{DataLocation, SinkNode};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-/// Writes the rows of a source to files with at most `batch` rows. No batch of a run has rows of two files.
+/// Writes the rows of a source to files with at most `batch` rows. No batch of a run has rows of
+/// two files.
 pub(super) fn add_input(
     inputs: &mut TestInputs,
     name: &str,

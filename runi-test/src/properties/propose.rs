@@ -387,7 +387,8 @@ impl ProposalSearch<'_> {
             .collect()
     }
 
-    /// The example with the actual outputs, but without the columns that depend on chance, on the clock, or on the order of the rows.
+    /// The example with the actual outputs, but without the columns that depend on chance, on the
+    /// clock, or on the order of the rows.
     fn example(&self, tables: &[TestTable]) -> Option<GeneratedExample> {
         let full = filled(&self.sources, tables)?;
         let mut reversed = full.clone();

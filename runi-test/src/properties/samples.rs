@@ -1,7 +1,8 @@
 //! The inputs on which a scenario is tried.
 //!
-//! The generator knows only contracts, so its rows hardly ever meet in a join, tie in a sort, or hit a constant of a condition. Each sample
-//! therefore starts with its rows, and then gets other cells wherever the contract allows them.
+//! The generator knows only contracts, so its rows hardly ever meet in a join, tie in a sort, or
+//! hit a constant of a condition. Each sample therefore starts with its rows, and then gets other
+//! cells wherever the contract allows them.
 
 use super::PropertySettings;
 use super::source::{SampleCell, SyntheticSource, connect, fit, is_printable, remove_orphans};
@@ -20,7 +21,8 @@ use runi_model::ir::{ContractBinding, Pipeline};
 use runi_model::types::DataType;
 use std::sync::Arc;
 
-/// The limit of numbers that have none in their contract. At the limits of their types, every sum would overflow.
+/// The limit of numbers that have none in their contract. At the limits of their types, every sum
+/// would overflow.
 const LARGE: f64 = 1_000_000.0;
 /// The same for dates.
 const YEARS: [&str; 2] = ["1900", "2100"];
@@ -67,7 +69,8 @@ pub(super) fn samples(
     let (plain, mut violating) = generate(sources, settings)?;
 
     let mut samples = Vec::new();
-    // With few values in each column there are ties and large groups. With many, there are rare values and groups of one row.
+    // With few values in each column there are ties and large groups. With many, there are rare
+    // values and groups of one row.
     for variety in [Some(3), None, Some(2), None, Some(6)] {
         let mut tables = plain.clone();
         mixer.vary(&mut tables, variety);
@@ -111,7 +114,8 @@ pub(super) fn samples(
     mixer.join(&mut violating);
     refer_to_first_rows(sources, &mut violating);
     for (source, table) in sources.iter().zip(&mut violating) {
-        // The generator makes only values of the right type. Its violating rows are the last ones, and refer to the first one.
+        // The generator makes only values of the right type. Its violating rows are the last ones,
+        // and refer to the first one.
         typed(source)
             .zip(table.rows.iter_mut().skip(1))
             .for_each(|(at, row)| row[at] = Some("wrong".to_owned()));
@@ -135,7 +139,8 @@ fn typed(source: &SyntheticSource) -> impl Iterator<Item = usize> {
         .map(|(at, _)| at)
 }
 
-/// Lets the rows that break a rule, or will get a cell of the wrong type, refer to a row that stays valid. So they break only one rule.
+/// Lets the rows that break a rule, or will get a cell of the wrong type, refer to a row that stays
+/// valid. So they break only one rule.
 fn refer_to_first_rows(sources: &[SyntheticSource], tables: &mut [TestTable]) {
     for (number, source) in sources.iter().enumerate() {
         let (wrong, broken) = (
@@ -261,7 +266,8 @@ fn generate(
 
 /// Replaces values at the limits of their types, unless `@range` asks for them.
 fn tame(source: &SyntheticSource, table: &mut TestTable) {
-    // A rule may tie a field to a later one, or exclude the replacement. In the end, the value of another row is taken.
+    // A rule may tie a field to a later one, or exclude the replacement. In the end, the value of
+    // another row is taken.
     for pass in 0..3 {
         for (at, field) in source.contract.fields.iter().enumerate() {
             let usual: Vec<String> = table
@@ -471,8 +477,9 @@ impl SampleMixer<'_> {
         }
     }
 
-    /// Rows for sums and products. In most of them, one number is a constant of the SQL, and the others are zero or one. In the rest, all numbers
-    /// are at the bounds of their `@range`. Returns whether a cell was set.
+    /// Rows for sums and products. In most of them, one number is a constant of the SQL, and the
+    /// others are zero or one. In the rest, all numbers are at the bounds of their `@range`.
+    /// Returns whether a cell was set.
     fn combine(&mut self, tables: &mut [TestTable]) -> bool {
         let numbers = self.hints.constants.iter().filter_map(|(_, part)| {
             if let ResolvedToken::Number(number) = part {
@@ -564,7 +571,8 @@ impl SampleMixer<'_> {
                         .map(|row| row[from.1].clone())
                         .collect();
                     sources[to.0].edit(&mut tables[to.0], to.1, |row, _| {
-                        // The partner depends only on the two sources, so it is the same for all columns of a join.
+                        // The partner depends only on the two sources, so it is the same for all
+                        // columns of a join.
                         let hash =
                             derive(derive(derive(seed, to.0 as u64), from.0 as u64), row as u64);
                         let among = if index(derive(hash, 1), 2) == 0 {

@@ -5,7 +5,8 @@ use crate::fill::{ExampleSource, fill};
 use crate::table::TestTable;
 use std::collections::BTreeSet;
 
-/// How many smaller tables are tried. It is a number and not a time, so that the result is the same on each machine.
+/// How many smaller tables are tried. It is a number and not a time, so that the result is the same
+/// on each machine.
 const ATTEMPTS: usize = 250;
 
 /// Adds the columns that the tables omit, as an example does.
@@ -53,8 +54,9 @@ struct Shrinker<'a, F> {
     broken: usize,
 }
 
-/// Removes rows, then columns, and then simplifies cells. `shows` gets tables that may omit columns. Rows that refer to a removed row are
-/// removed with it, if `is_valid`. The columns in `read` stay, because the reader needs them even if an example would fill in the same values.
+/// Removes rows, then columns, and then simplifies cells. `shows` gets tables that may omit
+/// columns. Rows that refer to a removed row are removed with it, if `is_valid`. The columns in
+/// `read` stay, because the reader needs them even if an example would fill in the same values.
 pub(super) fn shrink(
     sources: &[SyntheticSource],
     tables: &[TestTable],

@@ -83,7 +83,8 @@ impl SyntheticSource {
             .any(|reference| reference.column == field.name)
     }
 
-    /// Whether the field links a row to another one of the same source. Other values could make a row its own ancestor.
+    /// Whether the field links a row to another one of the same source. Other values could make a
+    /// row its own ancestor.
     pub(super) fn is_of_tree(&self, field: &Field) -> bool {
         self.contract.references.iter().any(|to| {
             to.contract == self.contract.name && [&to.column, &to.target].contains(&&field.name)
@@ -125,8 +126,9 @@ impl SyntheticSource {
         )
     }
 
-    /// Sets the cells of a column that `propose` has a value for, unless this breaks or corrects a rule, or repeats a key. [`connect`] looks after
-    /// references. Returns how many rows have the proposed value now.
+    /// Sets the cells of a column that `propose` has a value for, unless this breaks or corrects a
+    /// rule, or repeats a key. [`connect`] looks after references. Returns how many rows have the
+    /// proposed value now.
     pub(super) fn edit(
         &self,
         table: &mut TestTable,
@@ -207,7 +209,8 @@ impl SyntheticSource {
     }
 }
 
-/// A text as a run writes it for this type. `None` if it is not a value of the type, or an example cannot contain it.
+/// A text as a run writes it for this type. `None` if it is not a value of the type, or an example
+/// cannot contain it.
 pub(super) fn fit(text: &str, ty: &DataType) -> Option<String> {
     let text = match ty {
         DataType::Date => text.get(..10)?.to_owned(),
@@ -244,7 +247,8 @@ fn allowed(
     ))
 }
 
-/// Lets references without a target refer to another row, and removes the rows for which this fails.
+/// Lets references without a target refer to another row, and removes the rows for which this
+/// fails.
 pub(super) fn connect(sources: &[SyntheticSource], tables: &mut [TestTable]) {
     for (number, source) in sources.iter().enumerate() {
         for reference in &source.contract.references {

@@ -1,4 +1,5 @@
-//! What the SQL of a scenario tells about interesting rows: its constants, and the columns that it joins.
+//! What the SQL of a scenario tells about interesting rows: its constants, and the columns that it
+//! joins.
 
 use chrono::{DateTime, Utc};
 use runi_model::ir::{NodeKind, Pipeline, RowAction, RowRoute};
@@ -7,7 +8,8 @@ use sqlparser::dialect::GenericDialect;
 use sqlparser::tokenizer::{Token, Tokenizer};
 use std::collections::BTreeSet;
 
-/// How many tokens may be between a column and the `=` that compares it, as in `cast(t.at as date) = r.day`.
+/// How many tokens may be between a column and the `=` that compares it, as in
+/// `cast(t.at as date) = r.day`.
 const REACH: usize = 6;
 
 /// A token, with parameters replaced by what they stand for.
@@ -116,7 +118,8 @@ fn each_sql(pipeline: &mut Pipeline, mut visit: impl FnMut(&mut String, &SqlBind
     }
 }
 
-/// The names in the SQL of a step and of the checks after it. If the scenario has no such step, the names in all of its SQL.
+/// The names in the SQL of a step and of the checks after it. If the scenario has no such step, the
+/// names in all of its SQL.
 pub(super) fn names(pipeline: &Pipeline, step: &str) -> BTreeSet<String> {
     let mut pipeline = pipeline.clone();
     if let Some(node) = pipeline
@@ -249,7 +252,8 @@ impl SqlHints {
                         let names = after.take_while(|part| **part == ResolvedToken::Other || field(part).is_some()).filter_map(field);
                         hints.joins.extend(names.map(|name| (name.clone(), name)));
                     }
-                    // Subqueries, aliases and natural joins hide which columns meet. Equal names are the best guess.
+                    // Subqueries, aliases and natural joins hide which columns meet. Equal names
+                    // are the best guess.
                     ResolvedToken::Name(word)
                         if ["natural", "exists", "in", "intersect", "except"].contains(&word.to_lowercase().as_str())
                             && parts.iter().any(|part| matches!(part, ResolvedToken::Name(word) if word.eq_ignore_ascii_case("select"))) =>

@@ -1,4 +1,5 @@
-//! The result of a test as Markdown, for a pull request. Names and cells may come from an untrusted author, so all of them are escaped.
+//! The result of a test as Markdown, for a pull request. Names and cells may come from an untrusted
+//! author, so all of them are escaped.
 
 use super::{
     SHOWN, TestOutcome, TestResult, cell_text, changed_columns, changed_texts, headline,
@@ -77,7 +78,8 @@ impl TestResult {
     }
 }
 
-/// A message with cells or names in it. One backtick in them would move the rest out of its code span, where an address becomes a link.
+/// A message with cells or names in it. One backtick in them would move the rest out of its code
+/// span, where an address becomes a link.
 fn prose(message: &str) -> String {
     text(&format!("{message:.500}"))
         .replace("://", ":\u{200b}//")

@@ -40,7 +40,8 @@ impl CellRequest {
 
 pub(super) enum ValueSource {
     Own(ValueDomain),
-    /// The values of another field in the first `rows` rows of its contract. A key may use `most` of them.
+    /// The values of another field in the first `rows` rows of its contract. A key may use `most`
+    /// of them.
     Reference {
         target: Box<ColumnGenerator>,
         rows: u64,
@@ -57,7 +58,8 @@ pub(super) struct ColumnGenerator {
     pub judge: RowValidator,
     /// Whether the values of the source need no check.
     pub is_exact: bool,
-    /// Whether its usual texts are so few that the engine has judged all of them, and has accepted each.
+    /// Whether its usual texts are so few that the engine has judged all of them, and has accepted
+    /// each.
     pub has_valid_table: OnceLock<bool>,
     /// Expressions that change a value so that it keeps a rule.
     pub mends: Vec<CompiledExpr>,
@@ -144,7 +146,8 @@ impl ColumnGenerator {
                 Some(learned) => matches!(learned.hint(*cell, 0), SampleHint::Null),
                 None => below(derive(derive(self.seed, cell.row), cell.attempt), NULLS) == 0,
             };
-            // The first two rows have the bounds, and a reference needs a value in each row of its target.
+            // The first two rows have the bounds, and a reference needs a value in each row of its
+            // target.
             let may_be_null =
                 |cell: &CellRequest| self.nullable && !self.is_pinned && cell.row >= 2;
             let pick = |cell: &CellRequest| {
@@ -234,7 +237,8 @@ impl ColumnGenerator {
                 {
                     return ValuePick::Null;
                 }
-                // Some rules need null in many fields at once. So in one draw, all of them prefer it equally.
+                // Some rules need null in many fields at once. So in one draw, all of them prefer
+                // it equally.
                 (None, _)
                     if self.nullable
                         && cell.attempt >= 2 * USUAL_ATTEMPTS
@@ -245,7 +249,8 @@ impl ColumnGenerator {
                 _ => {}
             }
             match &self.source {
-                // No row refers to a later one. So files with equally many rows join, and a reference to the own contract is a tree.
+                // No row refers to a later one. So files with equally many rows join, and a
+                // reference to the own contract is a tree.
                 ValueSource::Reference { rows, .. } if is_usual(cell) => {
                     ValuePick::Nth(below(hash, (cell.row + 1).min(*rows)))
                 }

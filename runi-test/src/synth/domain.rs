@@ -24,7 +24,8 @@ const MAX_ITEMS: u64 = 3;
 /// For this many texts at a time, a table of all texts pays.
 pub(super) const MANY: usize = 1024;
 
-/// The values of the type `json`, with each kind of them. A JSON file would turn a `null` into a missing value, so that is only inside.
+/// The values of the type `json`, with each kind of them. A JSON file would turn a `null` into a
+/// missing value, so that is only inside.
 const JSON: [&str; 10] = [
     "{}",
     r#"{"id":1,"name":"a"}"#,

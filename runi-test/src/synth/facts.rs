@@ -1,6 +1,7 @@
 //! Finds the comparisons in a `@rule`, so that values can be computed instead of guessed.
 //!
-//! These are only hints: the engine judges each row. A part of a rule that is not understood here is left to chance.
+//! These are only hints: the engine judges each row. A part of a rule that is not understood here
+//! is left to chance.
 
 use super::forms::{arguments, escaped_text, in_seconds, mended, parse};
 use runi_model::contract::Contract;
@@ -25,7 +26,8 @@ pub(super) enum ConstraintOperator {
     Matches,
     /// A list has at least as many items as the operand says.
     Items,
-    /// The operand depends on the field itself. It is a similar value that keeps the rule, or null if the value keeps it already.
+    /// The operand depends on the field itself. It is a similar value that keeps the rule, or null
+    /// if the value keeps it already.
     Mend,
 }
 
@@ -83,7 +85,8 @@ pub(super) fn fields_in(sql: &str, contract: &Contract) -> Vec<usize> {
         .collect()
 }
 
-/// The comparisons of a rule. Each has a fact for each field that it can be solved for, the best first.
+/// The comparisons of a rule. Each has a fact for each field that it can be solved for, the best
+/// first.
 pub(super) fn comparisons(sql: &str, contract: &Contract) -> Vec<Vec<FieldConstraint>> {
     let mut finder = ConstraintFinder {
         contract,
@@ -321,7 +324,8 @@ impl ConstraintFinder<'_> {
         self.found.push(facts);
     }
 
-    /// Adds a fact for each field that is an operand in `side`, by moving the rest to the `other` side.
+    /// Adds a fact for each field that is an operand in `side`, by moving the rest to the `other`
+    /// side.
     fn solve(
         &self,
         side: &Expr,

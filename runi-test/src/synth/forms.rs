@@ -81,13 +81,15 @@ pub(super) fn in_seconds(expr: &Expr) -> Option<&Expr> {
     }
 }
 
-/// For a condition that is false: an operand, and SQL for a similar value in its place that is likely to make the condition true.
+/// For a condition that is false: an operand, and SQL for a similar value in its place that is
+/// likely to make the condition true.
 pub(super) fn mended(condition: &Expr) -> Option<(&Expr, String)> {
     if let [text, start] = arguments(condition, "starts_with")[..] {
         return Some((text, format!("({start}) || {text}")));
     }
     if let [text, end] = arguments(condition, "ends_with")[..] {
-        // The new end takes the place of a similar one, such as the `@` and the domain of an address.
+        // The new end takes the place of a similar one, such as the `@` and the domain of an
+        // address.
         return Some((
             text,
             format!("split_part({text}, left({end}, 1), 1) || ({end})"),
@@ -127,7 +129,8 @@ fn mended_side<'a>(side: &'a Expr, other: &Expr) -> Option<(&'a Expr, String)> {
         } => Some((
             number,
             format!(
-                "case when abs({number}) < ({step}) then {number} * ({step}) else {number} - {number} % ({step}) end + ({other})"
+                "case when abs({number}) < ({step}) then {number} * ({step}) else {number} - \
+                 {number} % ({step}) end + ({other})"
             ),
         )),
         Expr::Substring {
@@ -153,7 +156,8 @@ fn mended_side<'a>(side: &'a Expr, other: &Expr) -> Option<(&'a Expr, String)> {
     }
 }
 
-/// Whether an expression has different results for different integers or texts in its only field, as `'ORD-' || id` has.
+/// Whether an expression has different results for different integers or texts in its only field,
+/// as `'ORD-' || id` has.
 pub(super) fn keeps_apart(expr: &Expr) -> bool {
     let is_constant = |expr: &Expr| matches!(bare(expr), Expr::Value(_));
 

@@ -1,4 +1,5 @@
-//! Generates fields that rules connect. Comparisons are kept by computing one side; for other rules, the row is drawn again.
+//! Generates fields that rules connect. Comparisons are kept by computing one side; for other
+//! rules, the row is drawn again.
 
 use super::column::{CellRequest, ColumnGenerator, ValueSource};
 use super::facts::{ConstraintOperator, FieldConstraint, comparisons, fields_in};
@@ -13,9 +14,11 @@ use runi_model::contract::Contract;
 use runi_sql::{CompiledExpr, RunClock};
 use std::sync::{Arc, OnceLock};
 
-/// For this many draws, a field keeps its boundary value while the others look for values that go with it.
+/// For this many draws, a field keeps its boundary value while the others look for values that go
+/// with it.
 const EDGE_DRAWS: u64 = 32;
-/// An equation can be solved for each of its fields, but often only one of them gets a valid value. After a few draws, they take turns.
+/// An equation can be solved for each of its fields, but often only one of them gets a valid value.
+/// After a few draws, they take turns.
 const PLANS: usize = 4;
 
 pub(super) struct FieldGroup {
@@ -130,8 +133,8 @@ impl FieldGroup {
         })
     }
 
-    /// Two attempts share a draw. The second one also keeps comparisons that are optional, so that a rule such as
-    /// `kind <> 'refund' or amount < 0` does not make refunds rare.
+    /// Two attempts share a draw. The second one also keeps comparisons that are optional, so that
+    /// a rule such as `kind <> 'refund' or amount < 0` does not make refunds rare.
     fn draw(&self, judge: &RowValidator, rows: &[u64], attempt: u64) -> Result<DrawnRows> {
         let draw = attempt / 2;
         let mut columns = self.draw_unconstrained(rows, draw)?;
@@ -217,7 +220,8 @@ impl FieldGroup {
 
     /// Draws each column on its own, before the comparisons between fields are applied.
     fn draw_unconstrained(&self, rows: &[u64], draw: u64) -> Result<Vec<ArrayRef>> {
-        // First, all fields have their boundary values together. Then each has them alone, in case that they do not go together.
+        // First, all fields have their boundary values together. Then each has them alone, in case
+        // that they do not go together.
         let edges = self
             .columns
             .iter()
@@ -246,7 +250,8 @@ impl FieldGroup {
     }
 }
 
-/// Chooses the field of each comparison that is computed. It does not need itself. Each `plan` prefers other fields.
+/// Chooses the field of each comparison that is computed. It does not need itself. Each `plan`
+/// prefers other fields.
 fn computed(
     contract: &Contract,
     columns: &[Arc<ColumnGenerator>],
@@ -258,8 +263,8 @@ fn computed(
         .iter()
         .flat_map(|rule| comparisons(&rule.sql, contract))
         .collect();
-    // Keys are only unique if all plans compute them in the same way, so they choose first. Then comes an equation, which is the least
-    // likely to hold by chance.
+    // Keys are only unique if all plans compute them in the same way, so they choose first. Then
+    // comes an equation, which is the least likely to hold by chance.
     let has_key = |sides: &[FieldConstraint]| sides.iter().any(|fact| is_key_of_key(fact, columns));
     all.sort_by_key(|sides| {
         sides.first().map(|fact| {
@@ -332,7 +337,8 @@ fn computed(
     ordered
 }
 
-/// Whether an equation makes a key follow another one, which has a value in each row. The first is then unique because the second is.
+/// Whether an equation makes a key follow another one, which has a value in each row. The first is
+/// then unique because the second is.
 fn is_key_of_key(fact: &FieldConstraint, columns: &[Arc<ColumnGenerator>]) -> bool {
     let ([source], [sql]) = (&fact.needs[..], &fact.operands[..]) else {
         return false;

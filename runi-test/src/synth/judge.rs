@@ -10,7 +10,8 @@ use runi_model::contract::{Contract, ContractRule, Field};
 use runi_model::sql::SqlBindings;
 use runi_sql::{CompiledExpr, DataFusionEngine, RunClock};
 
-/// How often a row is drawn. If one draw in a hundred is valid, none of a billion rows needs this many.
+/// How often a row is drawn. If one draw in a hundred is valid, none of a billion rows needs this
+/// many.
 const MAX_ATTEMPTS: u64 = 4096;
 
 /// The rules of some fields that need only one row.
@@ -82,7 +83,8 @@ impl RowValidator {
     }
 }
 
-/// The results of an expression as values of `ty`. They are null where it fails, for example with an overflow.
+/// The results of an expression as values of `ty`. They are null where it fails, for example with
+/// an overflow.
 pub(super) fn evaluate(
     expr: &CompiledExpr,
     batch: &RecordBatch,
@@ -105,8 +107,8 @@ pub(super) fn evaluate(
 /// Columns, and for each row whether it is valid.
 pub(super) type DrawnRows = (Vec<ArrayRef>, Vec<bool>);
 
-/// Calls `draw` with the items that have no valid row yet, and the number of the attempt. Returns a valid row for each item, or the first
-/// item for which there is none.
+/// Calls `draw` with the items that have no valid row yet, and the number of the attempt. Returns a
+/// valid row for each item, or the first item for which there is none.
 pub(super) fn until_valid<T: Copy>(
     items: &[T],
     draw: impl Fn(&[T], u64) -> Result<DrawnRows>,

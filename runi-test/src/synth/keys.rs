@@ -16,7 +16,8 @@ const MAX_GAP: u64 = 1 << 16;
 const SHARED: u64 = 3;
 /// How many values the other fields use at least, if they have them.
 const VARIETY: u64 = 32;
-/// A rule over several fields changes a key only after this many attempts, so that identifiers usually keep their order.
+/// A rule over several fields changes a key only after this many attempts, so that identifiers
+/// usually keep their order.
 const ATTEMPTS_BEFORE_SPARES: u64 = 8;
 
 /// Gives the rows different values of a field, or the field's share of different combinations.
@@ -126,7 +127,8 @@ impl DistinctValues {
     }
 }
 
-/// Makes all keys unique for `rows` rows. `is_tied` tells whether a rule connects a field with others.
+/// Makes all keys unique for `rows` rows. `is_tied` tells whether a rule connects a field with
+/// others.
 pub(super) fn assign(
     entry: &ContractEntry,
     contract: &Contract,
@@ -194,7 +196,8 @@ pub(super) fn assign(
     Ok(())
 }
 
-/// Divides the numbers of the rows into digits, one for each of the first `fields`. Also returns how many rows they tell apart.
+/// Divides the numbers of the rows into digits, one for each of the first `fields`. Also returns
+/// how many rows they tell apart.
 fn digits(
     columns: &[ColumnGenerator],
     fields: &[usize],

@@ -1,7 +1,8 @@
 //! Learns from real rows how values are distributed, and which ones must never be generated.
 //!
-//! Each cell follows one row of a sample. A field follows a row that resembles that of an earlier field, the one that tells the most about
-//! it. So correlations stay, but the rows of the sample are not copied.
+//! Each cell follows one row of a sample. A field follows a row that resembles that of an earlier
+//! field, the one that tells the most about it. So correlations stay, but the rows of the sample
+//! are not copied.
 
 use super::column::CellRequest;
 use super::numbers::NumberRange;
@@ -68,7 +69,8 @@ struct FieldProfile {
 }
 
 impl DataProfile {
-    /// Reads all rows of `source`, with the types of `contract`. Its references lead to `contracts`.
+    /// Reads all rows of `source`, with the types of `contract`. Its references lead to
+    /// `contracts`.
     ///
     /// # Errors
     /// When the file cannot be read, has no rows, or lacks a field.
@@ -100,7 +102,8 @@ impl DataProfile {
                     .unique_columns()
                     .any(|key| *key == [field.name.as_str()])
         };
-        // A boolean or an enum has no other values to use, and their frequencies are the secret. So nothing is learned from such a field.
+        // A boolean or an enum has no other values to use, and their frequencies are the secret. So
+        // nothing is learned from such a field.
         let is_ignored = |field: &Field| {
             is_secret(field) && matches!(field.ty, DataType::Boolean | DataType::Enum(_))
         };
@@ -204,7 +207,8 @@ fn best_predictor(profile: &FieldProfile, fields: &[FieldProfile]) -> Option<usi
         .map(|(at, _)| at)
 }
 
-/// The contracts with a sensitive field that a field takes its values from, also through further references.
+/// The contracts with a sensitive field that a field takes its values from, also through further
+/// references.
 pub(super) fn sensitive_targets<'a>(
     contracts: &'a [ContractEntry],
     contract: &'a Contract,
@@ -236,7 +240,8 @@ pub(super) fn sensitive_targets<'a>(
     found
 }
 
-/// The hashes of a value and of the texts inside it. Case and outer spaces do not count, because a search ignores them too.
+/// The hashes of a value and of the texts inside it. Case and outer spaces do not count, because a
+/// search ignores them too.
 fn hashes(ty: &DataType, text: &str) -> impl Iterator<Item = u64> + use<> {
     let mut inner = Vec::new();
     if matches!(
@@ -272,7 +277,8 @@ fn add_texts(ty: &DataType, value: &Value, hashes: &mut Vec<u64>) {
     }
 }
 
-/// The values near one that many rows have: within a hundredth of a number, and at least a few steps.
+/// The values near one that many rows have: within a hundredth of a number, and at least a few
+/// steps.
 fn around(key: i128, ty: &DataType, sample: &ArrayRef) -> NumberRange {
     let Some(scale) = scale(ty) else {
         let (ty, value) = (sample.data_type(), float(key, sample.data_type()));
@@ -402,7 +408,8 @@ impl FieldProfile {
         })
     }
 
-    /// The mutual information of the classes of two fields, less what independent fields have by chance.
+    /// The mutual information of the classes of two fields, less what independent fields have by
+    /// chance.
     fn shared_information(&self, other: &Self) -> f64 {
         let (rows, width) = (self.class_of.len() as f64, other.classes.len());
         let mut counts = vec![0_u32; self.classes.len() * width];

@@ -34,7 +34,8 @@ const AMERICAN: Locale = Locale {
     currency: "USD",
     first_names: EN::NAME_FIRST_NAME,
     last_names: EN::NAME_LAST_NAME,
-    cities: "New York,Los Angeles,Chicago,Houston,Phoenix,Philadelphia,San Antonio,San Diego,Dallas,Austin,Seattle,Denver,Boston,Miami",
+    cities: "New York,Los Angeles,Chicago,Houston,Phoenix,Philadelphia,San Antonio,San \
+         Diego,Dallas,Austin,Seattle,Denver,Boston,Miami",
     street_types: EN::ADDRESS_STREET_SUFFIX,
     street_template: EN::ADDRESS_STREET_TPL,
     number_first: true,
@@ -64,7 +65,8 @@ pub static LOCALES: [Locale; 5] = [
         currency: "EUR",
         first_names: DE_DE::NAME_FIRST_NAME,
         last_names: DE_DE::NAME_LAST_NAME,
-        cities: "Berlin,Hamburg,München,Köln,Frankfurt am Main,Stuttgart,Düsseldorf,Leipzig,Dortmund,Essen,Bremen,Dresden,Nürnberg",
+        cities: "Berlin,Hamburg,München,Köln,Frankfurt am \
+             Main,Stuttgart,Düsseldorf,Leipzig,Dortmund,Essen,Bremen,Dresden,Nürnberg",
         street_types: DE_DE::ADDRESS_STREET_SUFFIX,
         street_template: "{StreetName}{StreetSuffix}",
         number_first: false,
@@ -94,7 +96,8 @@ pub static LOCALES: [Locale; 5] = [
         currency: "BRL",
         first_names: PT_BR::NAME_FIRST_NAME,
         last_names: PT_BR::NAME_LAST_NAME,
-        cities: "São Paulo,Rio de Janeiro,Brasília,Salvador,Fortaleza,Belo Horizonte,Manaus,Curitiba,Recife,Goiânia,Belém,Porto Alegre",
+        cities: "São Paulo,Rio de Janeiro,Brasília,Salvador,Fortaleza,Belo \
+             Horizonte,Manaus,Curitiba,Recife,Goiânia,Belém,Porto Alegre",
         street_types: PT_BR::ADDRESS_STREET_SUFFIX,
         street_template: PT_BR::ADDRESS_STREET_TPL,
         number_first: false,

@@ -1,7 +1,8 @@
 //! Synthetic data: rows that keep a contract, and rows that break one of its rules.
 //!
-//! A value is a function of the seed, the names of the contract and the field, and the number of the row. So the rows are the same for
-//! any size of batches and any number of threads, and a reference can compute the value of its target without reading a file.
+//! A value is a function of the seed, the names of the contract and the field, and the number of
+//! the row. So the rows are the same for any size of batches and any number of threads, and a
+//! reference can compute the value of its target without reading a file.
 //!
 //! ```text
 //! plan        chooses the values of each field: numbers, text, domain
@@ -56,7 +57,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How many rows of another contract are referred to, unless [`SynthOptions::rows_of`] has its number of rows.
+/// How many rows of another contract are referred to, unless [`SynthOptions::rows_of`] has its
+/// number of rows.
 pub const DEFAULT_TARGET_ROWS: u64 = 100;
 
 /// The size of a batch in [`RowGenerator::stream`], and how many are generated at a time.
@@ -73,7 +75,8 @@ pub struct SynthOptions {
     pub locale: &'static Locale,
     /// The numbers of rows of contracts that references lead to.
     pub rows_of: BTreeMap<String, u64>,
-    /// What the rows of a contract should resemble. The profile of a target changes the values that references to it have.
+    /// What the rows of a contract should resemble. The profile of a target changes the values that
+    /// references to it have.
     pub like: BTreeMap<String, DataProfile>,
     /// The value of `now()` in rules. Nothing else depends on the time.
     pub now: DateTime<Utc>,
@@ -103,7 +106,8 @@ pub enum SynthError {
 }
 
 enum GenerationFailure {
-    /// No values were found for these fields in this row. It takes time to find out why, so that is left to the caller.
+    /// No values were found for these fields in this row. It takes time to find out why, so that is
+    /// left to the caller.
     Stuck {
         contract: String,
         fields: Vec<String>,
@@ -178,7 +182,8 @@ pub struct RowGenerator<'a> {
 }
 
 impl<'a> RowGenerator<'a> {
-    /// `contracts` are all contracts of the workspace, because references to a field decide how it is generated.
+    /// `contracts` are all contracts of the workspace, because references to a field decide how it
+    /// is generated.
     ///
     /// # Errors
     /// When the contract allows no rows, or not that many.
@@ -259,7 +264,8 @@ impl<'a> RowGenerator<'a> {
                 .any(|rule| facts::fields_in(&rule.sql, &self.contract).contains(&at))
     }
 
-    /// For rows that resemble real ones: the contracts whose sensitive values they refer to, and whose real values are not known.
+    /// For rows that resemble real ones: the contracts whose sensitive values they refer to, and
+    /// whose real values are not known.
     #[must_use]
     pub fn unlearned_targets(&self) -> BTreeSet<&str> {
         let like = &self.planner.options.like;
@@ -276,7 +282,8 @@ impl<'a> RowGenerator<'a> {
             .collect()
     }
 
-    /// The rows with these numbers, counted from 0. Numbers from [`SynthOptions::rows`] on are left out.
+    /// The rows with these numbers, counted from 0. Numbers from [`SynthOptions::rows`] on are left
+    /// out.
     ///
     /// # Errors
     /// When valid rows are so rare that none was found for a number.
@@ -293,7 +300,8 @@ impl<'a> RowGenerator<'a> {
         )
     }
 
-    /// Passes the first `rows` rows to `write`, in order. All cores generate the next batches meanwhile.
+    /// Passes the first `rows` rows to `write`, in order. All cores generate the next batches
+    /// meanwhile.
     ///
     /// # Errors
     /// As [`RowGenerator::batch`], and the first error of `write`.

@@ -117,7 +117,8 @@ impl NumberDomain {
         Ok(Some(numbers))
     }
 
-    /// A value that is `times` the width of the usual values away from another, and within the type.
+    /// A value that is `times` the width of the usual values away from another, and within the
+    /// type.
     fn moved(&self, value: i128, times: f64) -> i128 {
         let (from, to) = self.usual;
         let moved = if self.ty.is_floating() {
@@ -214,7 +215,8 @@ impl NumberDomain {
             .min(1 << 62) as u64
     }
 
-    /// Different numbers below [`NumberDomain::count`] give different values. Integers count up, as identifiers do.
+    /// Different numbers below [`NumberDomain::count`] give different values. Integers count up, as
+    /// identifiers do.
     pub(super) fn nth(&self, number: u64, seed: u64) -> i128 {
         let (mut from, mut to) = self.usual;
         if self.ty.is_floating() {

@@ -1,7 +1,8 @@
 //! Generates texts that match a regular expression.
 //!
-//! A pattern is expanded once to *shapes*: each has a length, and a set of characters for each position. A text of a shape is a number
-//! with these sets as digits, so texts can be counted, and different numbers give different texts even if the pattern is ambiguous.
+//! A pattern is expanded once to *shapes*: each has a length, and a set of characters for each
+//! position. A text of a shape is a number with these sets as digits, so texts can be counted, and
+//! different numbers give different texts even if the pattern is ambiguous.
 
 use super::formats::CheckDigits;
 use super::random::{below, derive, index, shuffle};
@@ -91,7 +92,8 @@ impl PatternNode {
         }
     }
 
-    /// Appends a random shape with a length from `lo` to `hi`. `None` if the choices lead to none, or `work` is used up.
+    /// Appends a random shape with a length from `lo` to `hi`. `None` if the choices lead to none,
+    /// or `work` is used up.
     fn expand(
         &self,
         (lo, hi): LengthRange,
@@ -304,7 +306,8 @@ impl PatternGenerator {
         })
     }
 
-    /// The first characters are the digits of `number`. When no number could have more digits, the others follow from its hash.
+    /// The first characters are the digits of `number`. When no number could have more digits, the
+    /// others follow from its hash.
     fn write(&self, shape: &CharSequence, number: u64, out: &mut String) {
         let (mut rest, mut texts) = (number, 1_u64);
         for (at, set) in shape.iter().enumerate() {

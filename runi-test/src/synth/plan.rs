@@ -29,7 +29,8 @@ use std::sync::{Arc, OnceLock};
 const TRIALS: u64 = 256;
 /// A way with this many different texts is enough for a key.
 const PLENTY: u64 = 1 << 24;
-/// A boundary value of free text: it needs quotes in CSV, escapes in JSON, and several bytes for a character.
+/// A boundary value of free text: it needs quotes in CSV, escapes in JSON, and several bytes for a
+/// character.
 const AWKWARD: &str = "Zoë \"O'Neil\", 東京";
 
 pub(super) struct SynthPlanner<'a> {
@@ -178,7 +179,8 @@ impl SynthPlanner<'_> {
         edges = concat(&[&edges, &null])?;
         column.edges = filter(&edges, &BooleanArray::from(column.accepts(&edges)?))?;
 
-        // Other contracts compute the values of a target on their own, so these must not depend on the other fields of a key.
+        // Other contracts compute the values of a target on their own, so these must not depend on
+        // the other fields of a key.
         if is_unique || is_in_key && column.is_pinned {
             column.distinct = Some(DistinctValues::new(&column, rows)?);
         }

@@ -144,7 +144,8 @@ fn problem(diagnostic: Diagnostic) -> GenerationFailure {
     GenerationFailure::Problem(Box::new(diagnostic))
 }
 
-/// Finds the rules that keep `fields` from having values in `row`: it removes each rule without which there is still no row.
+/// Finds the rules that keep `fields` from having values in `row`: it removes each rule without
+/// which there is still no row.
 pub(super) fn contradiction(
     planner: &SynthPlanner<'_>,
     name: &str,
@@ -208,7 +209,11 @@ pub(super) fn contradiction(
             .to_owned(),
     );
     if planner.options.like.contains_key(name) {
-        diagnostic.notes.push("sensitive and unique fields cannot have the values that they have in the file of `--like`".to_owned());
+        diagnostic.notes.push(
+            "sensitive and unique fields cannot have the values that they have \
+             in the file of `--like`"
+                .to_owned(),
+        );
     }
     for from in planner
         .contracts
@@ -266,20 +271,31 @@ fn contradiction_help(
     let is_key = |field: &String| whole.unique_columns().any(|key| key.contains(field));
     let like = &planner.options.like;
 
-    match whole.references.iter().find(is_involved).map(|reference| &reference.contract) {
+    match whole
+        .references
+        .iter()
+        .find(is_involved)
+        .map(|reference| &reference.contract)
+    {
         Some(target) if like.contains_key(name) && !like.contains_key(target) => {
             format!(
-                "add `--like {target}=FILE`, so that `{target}` avoids its real values too, or allow more rows with `--rows-of {target}=N`"
+                "add `--like {target}=FILE`, so that `{target}` avoids its real values too, or \
+                 allow more rows with `--rows-of {target}=N`"
             )
         }
-        Some(target) => format!("change a rule; if only later rows of `{target}` fit, allow more of them with `--rows-of {target}=N`"),
+        Some(target) => format!(
+            "change a rule; if only later rows of `{target}` fit, allow more \
+             of them with `--rows-of {target}=N`"
+        ),
         None if fields.len() > 1 && fields.iter().any(is_key) => {
-            "change a rule; a key is never computed, except from another key and constants, so give it a `@range` that fits the other fields".to_owned()
+            "change a rule; a key is never computed, except from another key and constants, so \
+             give it a `@range` that fits the other fields"
+                .to_owned()
         }
-        None => {
-            "change a rule; if valid rows are only rare, narrow the fields, or write a comparison such as `total = net + tax`".to_owned()
-        }
-}
+        None => "change a rule; if valid rows are only rare, narrow the fields, or write a \
+             comparison such as `total = net + tax`"
+            .to_owned(),
+    }
 }
 
 pub(super) fn too_few(
@@ -324,7 +340,8 @@ pub(super) fn target_repeats(entry: &ContractEntry, reference: &ForeignKey) -> G
         ..
     } = reference;
     let message = format!(
-        "`{column}` is part of a key, but takes its values from `{contract}.{target}`, where they can repeat"
+        "`{column}` is part of a key, but takes its values from `{contract}.{target}`, where \
+         they can repeat"
     );
     let span = RuleRef::OfField("references", column.clone()).span(entry);
     problem(
@@ -340,7 +357,8 @@ pub(super) fn too_long(
     shortest: usize,
 ) -> GenerationFailure {
     let message = format!(
-        "the shortest text for `{field}` has {shortest} characters, but at most {MAX_LENGTH} are generated"
+        "the shortest text for `{field}` has {shortest} characters, but at most {MAX_LENGTH} are \
+         generated"
     );
     problem(
         Diagnostic::new(

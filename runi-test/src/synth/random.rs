@@ -1,4 +1,5 @@
-//! Random numbers without a state: each one is a hash of what it is for. So rows can be generated in any order.
+//! Random numbers without a state: each one is a hash of what it is for. So rows can be generated
+//! in any order.
 
 /// The finalizer of `SplitMix64`.
 fn mix(mut bits: u64) -> u64 {
@@ -40,7 +41,8 @@ pub(super) fn shuffle(number: u64, count: u64, key: u64) -> u64 {
     let bits = 64 - (count - 1).leading_zeros();
     let mask = u64::MAX >> (64 - bits);
     let mut number = number % count;
-    // Each step can be reversed, so the rounds permute all numbers of this many bits. The loop skips those that are too large.
+    // Each step can be reversed, so the rounds permute all numbers of this many bits. The loop
+    // skips those that are too large.
     loop {
         for round in 0..3 {
             number = number
@@ -55,7 +57,8 @@ pub(super) fn shuffle(number: u64, count: u64, key: u64) -> u64 {
     }
 }
 
-/// The value with this number in a sequence without repetitions that starts with `first`, and otherwise follows `nth`.
+/// The value with this number in a sequence without repetitions that starts with `first`, and
+/// otherwise follows `nth`.
 pub(super) fn starting_with<T: PartialEq + Clone>(
     first: &[T],
     number: u64,

@@ -28,7 +28,8 @@ const NOUNS: &str = "table,river,garden,window,paper,engine,market,bridge,lamp,b
 /// One way to generate the texts of a field. Its texts may still break a rule of the field.
 pub(crate) enum StringGenerator {
     Pattern(PatternGenerator),
-    /// A word of each list, and `end`. With a `separator`, a number before `end` tells texts apart when all combinations are used.
+    /// A word of each list, and `end`. With a `separator`, a number before `end` tells texts apart
+    /// when all combinations are used.
     Words {
         lists: Vec<Vec<String>>,
         separator: Option<&'static str>,
@@ -39,7 +40,8 @@ pub(crate) enum StringGenerator {
 }
 
 impl StringGenerator {
-    /// The ways that may fit a field, the most realistic one first. `patterns` are those that other rules suggest.
+    /// The ways that may fit a field, the most realistic one first. `patterns` are those that other
+    /// rules suggest.
     pub(crate) fn ways(field: &Field, patterns: &[String], locale: &Locale) -> Vec<Self> {
         let lengths = lengths(field);
         let format = field.rules.format.as_ref().map(|(name, _)| name.as_str());
@@ -154,7 +156,8 @@ impl StringGenerator {
         }
     }
 
-    /// If there are few texts: all of them, and the position of the one that [`StringGenerator::any`] writes for a hash. Rows can share their bytes.
+    /// If there are few texts: all of them, and the position of the one that
+    /// [`StringGenerator::any`] writes for a hash. Rows can share their bytes.
     pub(super) fn table(&self) -> Option<(&StringViewArray, impl Fn(u64) -> u32)> {
         let Self::Words {
             lists, end, table, ..

@@ -1,7 +1,8 @@
 //! Generates rows that break exactly one rule.
 //!
-//! One field gets a wrong value, or a `@rule` is turned into its opposite. The other fields are generated as always, so they keep their
-//! rules. The engine then confirms that the row breaks this rule and no other.
+//! One field gets a wrong value, or a `@rule` is turned into its opposite. The other fields are
+//! generated as always, so they keep their rules. The engine then confirms that the row breaks this
+//! rule and no other.
 
 use super::column::{CellRequest, ColumnGenerator, ValueSource};
 use super::domain::{ValueDomain, ValuePick};
@@ -42,7 +43,8 @@ pub struct ViolatingRows {
     pub rows: RecordBatch,
     /// In the order of the rows. Of two rows with the same key, one may be valid.
     pub expected: Vec<SyntheticViolation>,
-    /// The rules that no row breaks: none was found that breaks them alone, or there are too few rows.
+    /// The rules that no row breaks: none was found that breaks them alone, or there are too few
+    /// rows.
     pub unbroken: Vec<String>,
     /// Whether a rule was not tried, because no row was left for it.
     pub lacks_rows: bool,
@@ -52,7 +54,8 @@ pub struct ViolatingRows {
 type ContractVariant = (Contract, Vec<(usize, ColumnGenerator)>);
 
 impl RowGenerator<'_> {
-    /// A row for each rule, and two for a key or for a rule with two bounds. The first row of the generator always stays valid.
+    /// A row for each rule, and two for a key or for a rule with two bounds. The first row of the
+    /// generator always stays valid.
     ///
     /// # Errors
     /// When the engine fails.
@@ -146,8 +149,8 @@ impl RowGenerator<'_> {
         broken: &[String],
     ) -> Result<Option<RecordBatch>> {
         let mut columns = self.columns.clone();
-        // A reference to another violating row would be broken too, so the row refers to the first one.
-        // In a key, that could be a duplicate, so the row refers to none.
+        // A reference to another violating row would be broken too, so the row refers to the first
+        // one. In a key, that could be a duplicate, so the row refers to none.
         for (at, column) in self
             .columns
             .iter()
@@ -190,7 +193,8 @@ impl RowGenerator<'_> {
         .then_some(batch))
     }
 
-    /// Whether the usual value of a column in this row may lead to one of the last rows of its own contract.
+    /// Whether the usual value of a column in this row may lead to one of the last rows of its own
+    /// contract.
     fn may_refer_to_violation(&self, column: &ColumnGenerator, row: u64) -> bool {
         let most_violations = 2
             * (RuleRef::all(&self.contract).len() + self.contract.unique_columns().count()) as u64;
@@ -447,7 +451,8 @@ impl RowGenerator<'_> {
     }
 }
 
-/// What a [`RowValidator`] says about a row that breaks only this rule. It cannot see that a reference is broken.
+/// What a [`RowValidator`] says about a row that breaks only this rule. It cannot see that a
+/// reference is broken.
 fn seen_in_one_row(rule: &RuleRef) -> Vec<String> {
     if matches!(rule, RuleRef::OfField("references", _)) {
         Vec::new()

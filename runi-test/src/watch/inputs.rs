@@ -9,7 +9,8 @@ use std::path::Path;
 
 /// The files that a workspace reads and does not write.
 ///
-/// It lists what counts, instead of what does not. Otherwise, a log of the command in the workspace would start one round after the other.
+/// It lists what counts, instead of what does not. Otherwise, a log of the command in the workspace
+/// would start one round after the other.
 #[derive(Debug, Default)]
 pub struct WatchedInputs {
     read: LocationSet,
@@ -19,7 +20,8 @@ pub struct WatchedInputs {
 }
 
 impl WatchedInputs {
-    /// Adds the locations of a checked workspace, and the `data` of its tests. Earlier ones stay, because an error can hide a scenario.
+    /// Adds the locations of a checked workspace, and the `data` of its tests. Earlier ones stay,
+    /// because an error can hide a scenario.
     pub fn extend<'a>(&mut self, workspace: &Workspace, data: impl Iterator<Item = &'a str>) {
         data.for_each(|path| self.read.add(workspace, path));
         // A plugin may name a file that is not built yet.
@@ -70,7 +72,8 @@ impl WatchedInputs {
     }
 }
 
-/// Whether an editor, a download or a run has made the file for a short time. Vim creates `4913` to test a directory.
+/// Whether an editor, a download or a run has made the file for a short time. Vim creates `4913` to
+/// test a directory.
 fn is_temporary(path: &str, name: &str) -> bool {
     let ends = [
         "~",

@@ -10,7 +10,8 @@ use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A scenario is due if its compiled form or a file that it reads has changed. It stays due until it is [done](Self::done).
+/// A scenario is due if its compiled form or a file that it reads has changed. It stays due until
+/// it is [done](Self::done).
 #[derive(Debug, Default)]
 pub struct RerunTracker {
     features: BTreeMap<String, ItemDigest>,
@@ -27,8 +28,8 @@ impl RerunTracker {
         self.edited.extend(paths.iter().cloned());
     }
 
-    /// The selected scenarios that are due or read from one that is, in the order of their runs. At first, all are due. The workspace must be
-    /// free of errors, except for missing data.
+    /// The selected scenarios that are due or read from one that is, in the order of their runs. At
+    /// first, all are due. The workspace must be free of errors, except for missing data.
     ///
     /// # Errors
     /// The scenarios form a cycle.

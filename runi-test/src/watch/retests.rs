@@ -1,7 +1,8 @@
 //! The tests that have to run again.
 //!
-//! It does not matter which file has changed, or how. Each round builds the pipelines of the features whose sources or data may have changed,
-//! and runs those of their tests whose fingerprints the last round has not seen.
+//! It does not matter which file has changed, or how. Each round builds the pipelines of the
+//! features whose sources or data may have changed, and runs those of their tests whose
+//! fingerprints the last round has not seen.
 
 use crate::fingerprint::TestFingerprint;
 use crate::runs::TestRuns;
@@ -31,8 +32,8 @@ pub struct RetestTracker {
     features: BTreeMap<String, WatchedFeature>,
     /// Whether each test has passed.
     known: BTreeMap<TestFingerprint, bool>,
-    /// Tests during which a file has changed, so that they may have read a half-written one. They run once more, but only once, because another
-    /// program may write all the time.
+    /// Tests during which a file has changed, so that they may have read a half-written one. They
+    /// run once more, but only once, because another program may write all the time.
     doubted: BTreeSet<TestFingerprint>,
 }
 
@@ -70,8 +71,9 @@ impl RetestTracker {
             .flat_map(|feature| feature.data.keys().map(String::as_str))
     }
 
-    /// Lets `run` run the touched tests of a checked workspace, or returns the errors that prevent this. `run` returns the results in order,
-    /// and whether all files have stayed the same meanwhile.
+    /// Lets `run` run the touched tests of a checked workspace, or returns the errors that prevent
+    /// this. `run` returns the results in order, and whether all files have stayed the same
+    /// meanwhile.
     ///
     /// # Errors
     /// That of `selection`, unless the workspace has errors, which may hide a selected scenario.

@@ -58,7 +58,10 @@ pub(super) fn exec(
         shell.status(StatusTone::Note, "Compared", &summary(&diff));
 
         if !diff.differs() && !artifact.runs_like(&other) {
-            shell.warn("other files or compiled scenarios differ; another version of Runi may have built one of them");
+            shell.warn(
+                "other files or compiled scenarios differ; another version of Runi may \
+                 have built one of them",
+            );
             return Ok(Exit::Differences);
         }
         return Ok(if diff.differs() {

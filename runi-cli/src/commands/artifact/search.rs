@@ -22,7 +22,8 @@ pub(crate) struct SearchArgs {
     /// Substring to search for (default: list everything)
     #[arg(value_name = "TEXT", default_value = "")]
     pub text: String,
-    /// A directory, or an OCI registry such as oci://ghcr.io/acme (default: `registry` under `[publish]` in Runi.toml)
+    /// A directory, or an OCI registry such as oci://ghcr.io/acme (default: `registry` under
+    /// `[publish]` in Runi.toml)
     #[arg(long = "in", value_name = "REGISTRY")]
     pub registry: Option<String>,
     /// Output format

@@ -1,4 +1,5 @@
-//! `runi artifact sign`: tests the artifact of the workspace, and signs where it comes from and that its tests passed.
+//! `runi artifact sign`: tests the artifact of the workspace, and signs where it comes from and
+//! that its tests passed.
 
 use crate::artifact::{self, in_directory, name};
 use crate::baseline;
@@ -35,7 +36,8 @@ pub(crate) struct SignArgs {
     /// Artifact to sign (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
     pub artifact: Option<ArtifactReference>,
-    /// Also attest the changes since this artifact (default: the previous version in the `[publish]` directory)
+    /// Also attest the changes since this artifact (default: the previous version in the
+    /// `[publish]` directory)
     #[arg(long, value_name = "ARTIFACT")]
     pub against: Option<ArtifactReference>,
     /// Key or workflow identity to sign with (default: the only trusted one)
@@ -103,7 +105,8 @@ pub(super) fn exec(
     let count = plural(passed, "test");
     if artifact.has_uncommitted_files() || artifact.revision().is_none() {
         shell.warn(
-            "the workspace has changes that are not committed; `runi artifact verify` and `runi publish` refuse it, unless `[policy]` allows this",
+            "the workspace has changes that are not committed; `runi artifact verify` and \
+             `runi publish` refuse it, unless `[policy]` allows this",
         );
     }
     shell.status(
@@ -117,7 +120,8 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// Signs where an artifact comes from, and that its tests passed. Returns their number. If one does not pass, prints it and fails.
+/// Signs where an artifact comes from, and that its tests passed. Returns their number. If one does
+/// not pass, prints it and fails.
 pub(crate) fn test_and_sign(
     artifact: &Artifact,
     key: &ArtifactSigner,
@@ -157,7 +161,8 @@ pub(crate) fn test_and_sign(
     Ok(passed.len() as u64)
 }
 
-/// Whoever signs vouches for the contents. So a trusted key must have done this before, or the own files must give the same artifact.
+/// Whoever signs vouches for the contents. So a trusted key must have done this before, or the own
+/// files must give the same artifact.
 fn require_known(
     artifact: &Artifact,
     global: &GlobalArgs,
@@ -195,7 +200,8 @@ fn provenance() -> Provenance {
     }
 }
 
-/// The earlier version in the registry of `[publish]`, if this is a directory. Nobody has asked to use the network.
+/// The earlier version in the registry of `[publish]`, if this is a directory. Nobody has asked to
+/// use the network.
 fn published_before(
     artifact: &Artifact,
     trust: &TrustPolicy,
@@ -212,7 +218,8 @@ fn published_before(
     let location = registry
         .relative_to(&workspace::root(global)?)
         .join(&slug(artifact.name()));
-    // A bad registry must not prevent new signatures, because they may be what repairs it. `runi publish` refuses it.
+    // A bad registry must not prevent new signatures, because they may be what repairs it.
+    // `runi publish` refuses it.
     Ok(baseline::open(
         &ArtifactReference {
             location,

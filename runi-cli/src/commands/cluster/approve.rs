@@ -57,12 +57,16 @@ pub(super) fn exec(args: &ApproveArgs, shell: &Shell) -> Result<Exit, CommandErr
     }
 
     match (&args.id, args.undo) {
-        (None, _) => shell.note(&format!("waiting for approvals: {}", plural(proposals.len() as u64, "change"))),
+        (None, _) => shell.note(&format!(
+            "waiting for approvals: {}",
+            plural(proposals.len() as u64, "change")
+        )),
         (Some(_), true) => shell.status(StatusTone::Good, "Withdrew", "your approval"),
         (Some(_), false) => shell.status(
             StatusTone::Good,
             "Approved",
-            "the change; once it has all approvals, a GitOps sync resumes automatically, and a manual command can be retried",
+            "the change; once it has all approvals, a GitOps sync resumes automatically, and a \
+             manual command can be retried",
         ),
     }
     Ok(Exit::Ok)

@@ -1,4 +1,5 @@
-//! `runi cluster catalog`: lists, describes and annotates the datasets that the scenarios of the cluster write.
+//! `runi cluster catalog`: lists, describes and annotates the datasets that the scenarios of the
+//! cluster write.
 
 use crate::cli::values::key_value;
 use crate::cli::{DataFormat, GlobalArgs};
@@ -61,7 +62,10 @@ pub(super) fn exec(
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&datasets))?,
         DataFormat::Human if datasets.is_empty() => {
-            shell.note("no dataset matches, or you may not see it; `runi runs ps` lists scenarios with their herds");
+            shell.note(
+                "no dataset matches, or you may not see it; `runi runs ps` lists \
+                 scenarios with their herds",
+            );
         }
         DataFormat::Human => shell.print(&render::cluster::datasets(&datasets)),
     }

@@ -90,7 +90,8 @@ fn day(text: &str) -> Result<String, &'static str> {
         .map_err(|_| "expected a date such as `2026-01-05`")
 }
 
-const SET_PRICES: &str = "an administrator sets them with `runi cluster cost set-prices --currency EUR --cpu 0.04 --memory 0.005`";
+const SET_PRICES: &str = "an administrator sets them with \
+     `runi cluster cost set-prices --currency EUR --cpu 0.04 --memory 0.005`";
 
 pub(super) fn exec(
     args: &CostArgs,

@@ -158,7 +158,8 @@ impl SecretCommand {
     }
 }
 
-/// Reads a value that must not be an argument, because others could see it there. A line break at the end does not count.
+/// Reads a value that must not be an argument, because others could see it there. A line break at
+/// the end does not count.
 fn read_value(name: &str) -> Result<Zeroizing<String>, CommandError> {
     let mut value = Zeroizing::new(String::new());
     if std::io::stdin().is_terminal() {

@@ -61,8 +61,13 @@ pub(super) fn exec(
     if !broken.is_empty() {
         workspace::print_diagnostics(&report, DiagnosticFormat::Human, "", shell);
         let files = Vec::from_iter(broken).join("`, `");
-        return Err(CommandError::problems(format!("no version was raised, because of errors in `{files}`"))
-            .hint("`runi diff` shows them; if they are in the earlier revision, choose another one with `--against`"));
+        return Err(CommandError::problems(format!(
+            "no version was raised, because of errors in `{files}`"
+        ))
+        .hint(
+            "`runi diff` shows them; if they are in the earlier revision, choose another \
+                 one with `--against`",
+        ));
     }
 
     let mut raised = 0;

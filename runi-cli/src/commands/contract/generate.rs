@@ -42,7 +42,8 @@ Examples:
   runi contract gen data/orders.csv --name OrderRaw --check
   runi contract gen --connection shop sales.orders")]
 pub(crate) struct ContractGenArgs {
-    /// Files to read; `-` reads stdin. With `--connection`, tables, schemas or topics (default: all)
+    /// Files to read; `-` reads stdin. With `--connection`, tables, schemas or topics (default:
+    /// all)
     #[arg(value_name = "SOURCE", required_unless_present = "connection")]
     pub sources: Vec<PathBuf>,
     /// Connection to read tables or topics from
@@ -69,7 +70,8 @@ pub(crate) struct ContractGenArgs {
     /// Infer enums and ranges from the values in a data file, except for personal data
     #[arg(long)]
     pub values: bool,
-    /// Output directory; `-` prints the contracts (default: directory of the existing contract, or contracts/)
+    /// Output directory; `-` prints the contracts (default: directory of the existing contract, or
+    /// contracts/)
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
     /// Show how contracts differ from their sources without writing; exit with 3 if they do
@@ -174,11 +176,18 @@ pub(super) fn exec(
     if refused.is_empty() {
         return Ok(Exit::Ok);
     }
-    Err(CommandError::problems(format!("`{}` would change, so nothing was written", refused.join("`, `")))
-        .hint("`--check` shows the changes; `--force` writes them, and keeps parts that only the contract has"))
+    Err(CommandError::problems(format!(
+        "`{}` would change, so nothing was written",
+        refused.join("`, `")
+    ))
+    .hint(
+        "`--check` shows the changes; `--force` writes them, and keeps parts that only the \
+             contract has",
+    ))
 }
 
-/// The workspace, if there is one and `--out` is not set. Its existing contracts are updated in place.
+/// The workspace, if there is one and `--out` is not set. Its existing contracts are updated in
+/// place.
 fn open_workspace(
     args: &ContractGenArgs,
     global: &GlobalArgs,
@@ -378,7 +387,8 @@ fn import_source(
             diagnostic::print(&diagnostics, &text, shell);
             Ok(None)
         }
-        // With several sources, a file without types for contracts is fine, such as one that has only enums.
+        // With several sources, a file without types for contracts is fine, such as one that has
+        // only enums.
         Err(ImportError::Nothing { message, .. }) if args.sources.len() > 1 => {
             let loss = ConversionLoss {
                 at: "the file".to_owned(),

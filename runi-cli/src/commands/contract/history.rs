@@ -54,7 +54,10 @@ pub(super) fn exec(
                 .last()
                 .is_some_and(|version| version.is_shallow_boundary)
             {
-                shell.note("older versions are missing, because this is a shallow clone; `git fetch --unshallow` fetches them");
+                shell.note(
+                    "older versions are missing, because this is a shallow clone; \
+                     `git fetch --unshallow` fetches them",
+                );
             }
         }
     }
@@ -110,7 +113,8 @@ fn change(version: &ContractVersion) -> String {
     }
 }
 
-/// The reason why the version cannot be read, or else the first rules of its changes, or else the message of the commit.
+/// The reason why the version cannot be read, or else the first rules of its changes, or else the
+/// message of the commit.
 fn details(version: &ContractVersion) -> String {
     if let Some(problem) = &version.problem {
         return problem.clone();

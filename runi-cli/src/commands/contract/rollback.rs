@@ -107,8 +107,9 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// The version of this commit, or the version with this number as it was released. Later commits may have changed the contract without raising
-/// its version. Without a tag, it is the version that got the number.
+/// The version of this commit, or the version with this number as it was released. Later commits
+/// may have changed the contract without raising its version. Without a tag, it is the version that
+/// got the number.
 fn find_version(
     versions: &[ContractVersion],
     args: &ContractRollbackArgs,

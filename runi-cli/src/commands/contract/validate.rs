@@ -157,7 +157,8 @@ pub(super) fn exec(
     })
 }
 
-/// How a scenario reads such a file with this contract, if its name does not tell that: with a sheet or an encoding, for example.
+/// How a scenario reads such a file with this contract, if its name does not tell that: with a
+/// sheet or an encoding, for example.
 fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<DataLocation> {
     let pipelines = workspace.pipelines(&*workspace::engine(), &[]).ok()?;
     let sources = pipelines

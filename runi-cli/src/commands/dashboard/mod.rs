@@ -1,5 +1,5 @@
-//! `runi dashboard`: passes the pages of the cluster on to a browser on this machine. The browser needs no token, and need not trust the
-//! certificate of the cluster.
+//! `runi dashboard`: passes the pages of the cluster on to a browser on this machine. The browser
+//! needs no token, and need not trust the certificate of the cluster.
 
 mod files;
 
@@ -46,7 +46,8 @@ pub(crate) struct DashboardArgs {
 type PendingPage = (GetPageRequest, oneshot::Sender<Response<String>>);
 
 struct DashboardProxy {
-    /// Other users of this machine can reach the port, so all paths begin with a secret. A cookie would also go to other ports.
+    /// Other users of this machine can reach the port, so all paths begin with a secret. A cookie
+    /// would also go to other ports.
     secret: String,
     requests: mpsc::Sender<PendingPage>,
 }

@@ -38,9 +38,10 @@ pub(super) fn infer(
                 "`{}` is an address, but `--from` reads files on this machine, or one database",
                 path.display()
             );
-            return Err(
-                CommandError::usage(message).hint("download one of the files, and write the address into the `path` of its source later")
-            );
+            return Err(CommandError::usage(message).hint(
+                "download one of the files, and write the address \
+                     into the `path` of its source later",
+            ));
         }
         for file in files(&global.directory().join(path))? {
             let found = SampledDataset::of(&file, target)?;

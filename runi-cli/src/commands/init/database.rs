@@ -1,4 +1,5 @@
-//! `runi init --from postgres://…` or `--from shop.db`: a workspace for a database, with a contract and a scenario for each table.
+//! `runi init --from postgres://…` or `--from shop.db`: a workspace for a database, with a contract
+//! and a scenario for each table.
 
 use super::{InferredWorkspace, workspace_name};
 use crate::database_tables::{self, TableContracts};

@@ -30,7 +30,8 @@ pub(crate) struct InitArgs {
     /// Template for the files
     #[arg(long, value_name = "NAME", default_value = "default")]
     pub template: String,
-    /// Data files, directories with them, or a database: write a contract and a scenario for each kind of file or table
+    /// Data files, directories with them, or a database: write a contract and a scenario for each
+    /// kind of file or table
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "template")]
     pub from: Vec<PathBuf>,
     /// List the templates
@@ -147,7 +148,8 @@ pub(super) struct InferredWorkspace {
 
 /// The workspace in `target` that reads data files, a database or brokers. Nothing is written.
 ///
-/// With `rows`, it reads only so many rows of a file. The contract then has types but no rules, because later rows may break them.
+/// With `rows`, it reads only so many rows of a file. The contract then has types but no rules,
+/// because later rows may break them.
 pub(super) fn infer(
     target: &Path,
     from: &[PathBuf],

@@ -1,4 +1,5 @@
-//! `runi init --from kafka://…`: a workspace for brokers, with a contract and a scenario for each topic.
+//! `runi init --from kafka://…`: a workspace for brokers, with a contract and a scenario for each
+//! topic.
 
 use super::{InferredWorkspace, workspace_name};
 use crate::error::{CommandError, Exit};
@@ -111,8 +112,12 @@ fn connect(target: &Path, from: &[PathBuf]) -> Result<(KafkaConnector, String), 
         .map(|url| url.to_string_lossy().into_owned())
         .collect();
     if urls.iter().any(|url| url.contains('@')) {
-        return Err(CommandError::usage("a user needs a secret, which only a workspace can name")
-            .hint("run `runi init --template empty`, add the connection to `Runi.toml`, and run `runi contract gen --connection NAME`"));
+        return Err(
+            CommandError::usage("a user needs a secret, which only a workspace can name").hint(
+                "run `runi init --template empty`, add the connection to `Runi.toml`, and run \
+                 `runi contract gen --connection NAME`",
+            ),
+        );
     }
 
     let usage = || {

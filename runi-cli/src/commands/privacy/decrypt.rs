@@ -108,7 +108,8 @@ pub(crate) fn exec(
     file.map_or(Ok(Exit::Ok), PlaintextFile::finish)
 }
 
-/// The keys of `--key`, the environment and the herds, and the errors of those that are not available here.
+/// The keys of `--key`, the environment and the herds, and the errors of those that are not
+/// available here.
 fn keys(
     global: &GlobalArgs,
     workspace: &Workspace,

@@ -49,7 +49,8 @@ pub(crate) struct EraseArgs {
     /// Treat all matching rows as one person's, even if they appear to belong to several
     #[arg(long)]
     pub one_person: bool,
-    /// Delete the rows that hold the subject's keys even if a location that needs them is unreachable
+    /// Delete the rows that hold the subject's keys even if a location that needs them is
+    /// unreachable
     #[arg(long)]
     pub keep_going: bool,
     #[command(flatten)]
@@ -187,7 +188,8 @@ pub(crate) fn work(
             .all(|place| place.found == ErasureMatches::default())
     {
         shell.warn(
-            "no location has this value; unless the person was erased before, check how it is spelled",
+            "no location has this value; unless the person was erased before, check how it is \
+             spelled",
         );
     }
 
@@ -198,7 +200,8 @@ pub(crate) fn work(
     Ok(Exit::Problems)
 }
 
-/// Adds the scenarios as they are without overrides. Runs have written there before, and will do so again. Writers stay before readers.
+/// Adds the scenarios as they are without overrides. Runs have written there before, and will do so
+/// again. Writers stay before readers.
 fn with_declared(overridden: Vec<Pipeline>, declared: &[Pipeline]) -> Vec<Pipeline> {
     let both = |pipeline: Pipeline| {
         let other = declared.iter().find(|other| {
@@ -209,7 +212,8 @@ fn with_declared(overridden: Vec<Pipeline>, declared: &[Pipeline]) -> Vec<Pipeli
     overridden.into_iter().flat_map(both).collect()
 }
 
-/// The options of a command that reads outputs. If it `writes`, too, it first completes the publishes of killed runs.
+/// The options of a command that reads outputs. If it `writes`, too, it first completes the
+/// publishes of killed runs.
 pub(crate) fn options(
     workspace: &Workspace,
     pipelines: &[Pipeline],
@@ -439,9 +443,10 @@ fn add_unsearched(
         report.not_reached.extend_from_slice(&job.not_reached);
         if !job.untold.is_empty() {
             let readers = quoted_list(&job.untold);
-            report
-                .not_searched
-                .push(format!("the state of {readers}, which is not on this agent; a changed file counts as a new one there"));
+            report.not_searched.push(format!(
+                "the state of {readers}, which is not on this agent; a changed \
+                     file counts as a new one there"
+            ));
         }
     }
 }

@@ -56,7 +56,8 @@ pub(super) fn exec(
     global: &GlobalArgs,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    // Runs over files keep their temporary files here, so that the directory of the user stays as it is.
+    // Runs over files keep their temporary files here, so that the directory of the user stays as
+    // it is.
     let scratch = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     let origin = ReplDataSource::new(args, global, scratch.path())?;
     let runner = LineRunner::new(&origin, shell);
@@ -78,7 +79,8 @@ pub(super) fn exec(
 struct LineRunner<'a> {
     origin: &'a ReplDataSource,
     shell: &'a Shell,
-    /// Ctrl-C sets it. If it is set already, as between two lines of a script, Ctrl-C ends the process.
+    /// Ctrl-C sets it. If it is set already, as between two lines of a script, Ctrl-C ends the
+    /// process.
     stop: Arc<AtomicBool>,
 }
 

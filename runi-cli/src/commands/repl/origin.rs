@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The number of rows from which the types of a file are guessed. A file can be too large to be read before the first line.
+/// The number of rows from which the types of a file are guessed. A file can be too large to be
+/// read before the first line.
 const SAMPLE: u64 = 100_000;
 
 #[derive(Debug, Clone)]
@@ -68,7 +69,8 @@ impl ReplDataSource {
         self.args.width.or_else(of_terminal).map(usize::from)
     }
 
-    /// Compiles the workspace, or infers the contracts of the data. If the workspace has errors, prints them and fails.
+    /// Compiles the workspace, or infers the contracts of the data. If the workspace has errors,
+    /// prints them and fails.
     pub(super) fn load(
         &self,
         is_interactive: bool,
@@ -149,8 +151,8 @@ impl ReplDataSource {
         ))
     }
 
-    /// The names that are sensitive in the workspaces around the data and around the current directory. Otherwise, the name of
-    /// a file would be enough to get past the masks.
+    /// The names that are sensitive in the workspaces around the data and around the current
+    /// directory. Otherwise, the name of a file would be enough to get past the masks.
     fn hidden(&self) -> Result<BTreeSet<String>, CommandError> {
         let places = self
             .args
@@ -173,7 +175,8 @@ impl ReplDataSource {
                 .flat_map(|entry| entry.binding.contract.sensitive_fields())
                 .collect();
 
-            // An error in a contract can lose a label, and one in a scenario can lose a column that is computed from a label.
+            // An error in a contract can lose a label, and one in a scenario can lose a column that
+            // is computed from a label.
             let loses_names = |path: &str| path.ends_with(".contract") || !labeled.is_empty();
             if let Some(error) = workspace
                 .found()

@@ -1,6 +1,8 @@
-//! Shows the first rows of a line while it is being typed. Another thread computes them, so a key never waits.
+//! Shows the first rows of a line while it is being typed. Another thread computes them, so a key
+//! never waits.
 //!
-//! The editor keeps empty lines below the cursor, and erases them like any hint. This thread writes into them.
+//! The editor keeps empty lines below the cursor, and erases them like any hint. This thread writes
+//! into them.
 
 use super::terminal::SharedSession;
 use runi_repl::render;
@@ -24,7 +26,8 @@ type PreviewRequest = (String, Arc<AtomicBool>);
 #[derive(Debug, Clone)]
 pub(super) struct PreviewWorker {
     requests: Sender<PreviewRequest>,
-    /// The flag of the last request. The thread holds the lock while it writes, so that it never writes after a key.
+    /// The flag of the last request. The thread holds the lock while it writes, so that it never
+    /// writes after a key.
     last: Arc<Mutex<Arc<AtomicBool>>>,
 }
 

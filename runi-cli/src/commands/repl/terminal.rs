@@ -1,4 +1,5 @@
-//! The shell in a terminal: editing, completion and history. Its tables are loaded while the first line is being typed.
+//! The shell in a terminal: editing, completion and history. Its tables are loaded while the first
+//! line is being typed.
 
 use super::LineRunner;
 use super::origin::ReplDataSource;

@@ -38,7 +38,8 @@ pub(crate) fn check_flags(args: &RunArgs, pipelines: &[Pipeline]) -> Result<(), 
     }
 }
 
-/// Each stream has a thread. If one of them cannot go on, all stop, so that whoever has started the command notices it.
+/// Each stream has a thread. If one of them cannot go on, all stop, so that whoever has started the
+/// command notices it.
 pub(crate) fn exec(
     pipelines: &[Pipeline],
     options: &RunOptions,

@@ -50,10 +50,12 @@ pub(crate) struct RunArgs {
     /// Scenarios to run (default: all)
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
-    /// Run only scenarios changed since REF (default: the base of `runi diff`), and those downstream
+    /// Run only scenarios changed since REF (default: the base of `runi diff`), and those
+    /// downstream
     #[arg(long, value_name = "REF", num_args = 0..=1, require_equals = true, default_missing_value = "", conflicts_with = "scenarios")]
     pub changed: Option<String>,
-    /// Run a verified artifact with the data in the current directory: DIR, DIR:VERSION or DIR@sha256:DIGEST
+    /// Run a verified artifact with the data in the current directory: DIR, DIR:VERSION or
+    /// DIR@sha256:DIGEST
     #[arg(long, value_name = "ARTIFACT", conflicts_with = "changed")]
     pub artifact: Option<ArtifactReference>,
     /// File with `[keys]` and `[policy]` for the artifact (default: the workspace's Runi.toml)
@@ -73,13 +75,15 @@ pub(crate) struct RunArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
-    /// Intervals or scenarios to compute in parallel, each with its own `--memory`; they still commit in order
+    /// Intervals or scenarios to compute in parallel, each with its own `--memory`; they still
+    /// commit in order
     #[arg(long, short = 'j', value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub jobs: u16,
     /// Workers per source (default: one per core, or one for small inputs)
     #[arg(long, value_name = "N")]
     pub workers: Option<NonZeroUsize>,
-    /// Memory for joins, sorts and aggregates before they spill to disk, such as 512MB; also limits the size of computed values
+    /// Memory for joins, sorts and aggregates before they spill to disk, such as 512MB; also limits
+    /// the size of computed values
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_memory)]
     pub memory: usize,
     /// Continue after a failure, skipping only downstream scenarios
@@ -91,7 +95,8 @@ pub(crate) struct RunArgs {
     /// Sign the output files with this key (default: the only trusted one)
     #[arg(long, value_name = "KEY", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     pub sign: Option<String>,
-    /// Rerun completed intervals, reread incremental sources and write already committed batches again, without truncating tables; with SINK, keep checkpoints and force only that sink
+    /// Rerun completed intervals, reread incremental sources and write already committed batches
+    /// again, without truncating tables; with SINK, keep checkpoints and force only that sink
     #[arg(long, value_name = "SINK", num_args = 0..=1, require_equals = true)]
     pub rerun: Option<Option<String>>,
 }
@@ -195,7 +200,8 @@ pub(super) fn exec(
     Ok(failure.unwrap_or(recovered))
 }
 
-/// Selects the scenarios that changed since a revision, or else the default branch, and all that read from them.
+/// Selects the scenarios that changed since a revision, or else the default branch, and all that
+/// read from them.
 fn changed(since: &str, global: &GlobalArgs) -> Result<Vec<String>, CommandError> {
     let request = if since.is_empty() {
         DiffRequest::Branch
@@ -232,10 +238,12 @@ fn send_alerts(
     }
 }
 
-/// How long a run has to stop after a signal. Service managers wait 30 s or longer before they kill a process.
+/// How long a run has to stop after a signal. Service managers wait 30 s or longer before they kill
+/// a process.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Ends the process if it outlives a signal for long. A request to a server does not notice signals.
+/// Ends the process if it outlives a signal for long. A request to a server does not notice
+/// signals.
 pub(super) fn exit_when_overdue(interrupt: Arc<AtomicBool>) {
     // Without the thread, a second signal still ends the process.
     let _ = std::thread::Builder::new()

@@ -1,4 +1,5 @@
-//! `runi run --follow` in a slice: tells the agent what the stream has done so far. A failure ends it, because the cluster starts it again.
+//! `runi run --follow` in a slice: tells the agent what the stream has done so far. A failure ends
+//! it, because the cluster starts it again.
 
 use crate::error::Exit;
 use crate::render::run::batch_line;
@@ -131,7 +132,8 @@ impl StreamReporter {
     }
 }
 
-/// The sum has one file for each source and sink, so it does not grow. A batch that has failed has published nothing, so its rows do not count.
+/// The sum has one file for each source and sink, so it does not grow. A batch that has failed has
+/// published nothing, so its rows do not count.
 fn add_batch(sum: &mut RunRecord, batch: RunRecord) {
     (sum.status, sum.error, sum.finished_at) = (batch.status, batch.error, batch.finished_at);
     sum.duration_ms += batch.duration_ms;

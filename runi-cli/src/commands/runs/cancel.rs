@@ -68,7 +68,8 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// The runs of the same scenario that have not ended. The newest come first, so none starts because the one before was cancelled.
+/// The runs of the same scenario that have not ended. The newest come first, so none starts because
+/// the one before was cancelled.
 fn unfinished(cluster: &ClusterSession, like: &Run) -> Result<Vec<Run>, CommandError> {
     let mut request = ListRunsRequest {
         workspace: like.workspace.clone(),

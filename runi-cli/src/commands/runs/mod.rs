@@ -38,7 +38,8 @@ Examples:
 pub(crate) struct RunsArgs {
     #[command(subcommand)]
     pub command: Option<RunsCommand>,
-    /// Scenario name or run ID prefix (default: all runs); put it after `--` if it is also a subcommand
+    /// Scenario name or run ID prefix (default: all runs); put it after `--` if it is also a
+    /// subcommand
     #[arg(value_name = "SCENARIO")]
     pub scenario: Option<String>,
     /// Number of runs to list, newest first
@@ -239,7 +240,8 @@ fn status(record: &RunRecord) -> String {
     })
 }
 
-/// Whether the log has earlier and later intervals of a scenario, but not those between them. Another machine may have processed them.
+/// Whether the log has earlier and later intervals of a scenario, but not those between them.
+/// Another machine may have processed them.
 fn has_gaps(records: &[RunRecord], environment: &str) -> bool {
     let mut done: BTreeMap<(&str, IntervalUnit), BTreeSet<Interval>> = BTreeMap::new();
     for record in records
@@ -287,8 +289,11 @@ fn print_gaps(spans: &[IntervalSpan], shell: &Shell) {
             continue;
         };
         let all: Vec<String> = gaps.iter().map(|span| span.range()).collect();
-        shell
-            .warn(&format!("`{scenario}` is missing {}; `runi run {scenario} --start {first} --end {last}` backfills the gap", all.join(", ")));
+        shell.warn(&format!(
+            "`{scenario}` is missing {}; \
+                 `runi run {scenario} --start {first} --end {last}` backfills the gap",
+            all.join(", ")
+        ));
     }
 }
 

@@ -1,4 +1,5 @@
-//! `runi runs pause` and `runi runs resume`: stop schedules and streams of the cluster, and let them go on.
+//! `runi runs pause` and `runi runs resume`: stop schedules and streams of the cluster, and let
+//! them go on.
 
 use crate::cli::GlobalArgs;
 use crate::cluster::ClusterSession;

@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-/// Keeps the tests that are new or different in the working copy, compared with the merge base of `revision` and `HEAD`.
+/// Keeps the tests that are new or different in the working copy, compared with the merge base of
+/// `revision` and `HEAD`.
 pub(super) fn retain(
     tests: &mut Vec<SuiteTest<'_>>,
     suite: &TestSuite<'_>,
@@ -40,7 +41,8 @@ pub(super) fn retain(
     Ok(())
 }
 
-/// Prints an error of [`retain`] or [`known`] as a test that cannot run, because an empty report would look as if nothing had failed.
+/// Prints an error of [`retain`] or [`known`] as a test that cannot run, because an empty report
+/// would look as if nothing had failed.
 pub(super) fn report(
     error: CommandError,
     format: TestFormat,
@@ -71,7 +73,8 @@ pub(super) fn report(
     .unwrap_or(error)
 }
 
-/// The fingerprints that `collect` finds in the merge base of `revision` and `HEAD`. If this version cannot be compiled, there are none.
+/// The fingerprints that `collect` finds in the merge base of `revision` and `HEAD`. If this
+/// version cannot be compiled, there are none.
 pub(super) fn known(
     root: &Path,
     revision: &str,

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// The size after which Markdown shows no further failures. A comment on GitHub has at most 65,536 characters.
+/// The size after which Markdown shows no further failures. A comment on GitHub has at most 65,536
+/// characters.
 pub(super) const MARKDOWN_BYTES: usize = 40_000;
 /// The maximum number of characters in one block of code.
 const BLOCK_CHARACTERS: usize = 10_000;

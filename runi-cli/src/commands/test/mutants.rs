@@ -124,7 +124,8 @@ fn test(
     Ok(exit)
 }
 
-/// A caught mutant is a test that passes. A survivor, and a scenario or a step without tests, is one that fails.
+/// A caught mutant is a test that passes. A survivor, and a scenario or a step without tests, is
+/// one that fails.
 fn entries(report: &MutationReport) -> Vec<TestReportEntry> {
     let mutant = |mutant: &ReportedMutant, problem| {
         let ReportedMutant {

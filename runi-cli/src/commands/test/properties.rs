@@ -33,8 +33,13 @@ pub(crate) struct PropertyArgs {
 impl PropertyArgs {
     pub(super) fn check(self) -> Result<(), CommandError> {
         if self.seed.or(self.rows).is_some() && !self.properties && !self.write_examples {
-            return Err(CommandError::usage("`--seed` and `--rows` need `--properties` or `--write-examples`")
-                .hint("the rows of `@synthetic` are set in the scenario, as in `@synthetic(rows=200, seed=7)`"));
+            return Err(CommandError::usage(
+                "`--seed` and `--rows` need `--properties` or `--write-examples`",
+            )
+            .hint(
+                "the rows of `@synthetic` are set in the scenario, as in \
+                     `@synthetic(rows=200, seed=7)`",
+            ));
         }
         Ok(())
     }
@@ -148,7 +153,10 @@ fn write(suite: &TestSuite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, 
     }
 
     if !args.goldens.yes && !can_ask() {
-        shell.note(&format!("nothing was written, because Runi can only ask in a terminal; add `--yes` to write {count}"));
+        shell.note(&format!(
+            "nothing was written, because Runi can only ask in a terminal; add \
+             `--yes` to write {count}"
+        ));
         return Ok(Exit::Differences);
     }
     if !args.goldens.yes

@@ -1,4 +1,5 @@
-//! `runi test --update` and `--review`: shows how goldens would change, and writes those that the user accepts.
+//! `runi test --update` and `--review`: shows how goldens would change, and writes those that the
+//! user accepts.
 
 use crate::error::CommandError;
 use crate::render::text::plural;
@@ -147,7 +148,8 @@ fn change(text: &str) -> String {
     lines.join("\n").replacen("  FAILED", "  change", 1)
 }
 
-/// Each accepted golden is written at once, so it stays if the user stops. Returns `false` in this case.
+/// Each accepted golden is written at once, so it stays if the user stops. Returns `false` in this
+/// case.
 fn review(
     updates: &mut GoldenUpdates<'_>,
     pending: &[usize],

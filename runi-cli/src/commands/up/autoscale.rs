@@ -1,4 +1,5 @@
-//! The options of `runi up` with which a cluster adds and removes nodes, and what `runi cluster status` says about them.
+//! The options of `runi up` with which a cluster adds and removes nodes, and what
+//! `runi cluster status` says about them.
 
 use crate::render::text::table;
 use crate::shell::Shell;

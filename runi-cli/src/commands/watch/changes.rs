@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
-/// Directories that are not watched. Tests themselves write to `.runi`, and the others are large and rarely have inputs of tests.
+/// Directories that are not watched. Tests themselves write to `.runi`, and the others are large
+/// and rarely have inputs of tests.
 const SKIPPED: [&str; 3] = [runi_state::DIRECTORY, ".git", "node_modules"];
 /// The shortest time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,6 +1,7 @@
 //! Waits for edits, and names their files.
 //!
-//! An event only says when to look. Two listings say what has changed, so it does not matter in which steps an editor saves.
+//! An event only says when to look. Two listings say what has changed, so it does not matter in
+//! which steps an editor saves.
 
 use super::changes::{FileWatcher, walk};
 use runi_test::watch::WatchedInputs;
@@ -9,7 +10,8 @@ use std::fs::Metadata;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-/// A burst of edits is over after this time without one. It is longer than a tick of the clock of files, so a later edit gets another time.
+/// A burst of edits is over after this time without one. It is longer than a tick of the clock of
+/// files, so a later edit gets another time.
 const QUIET: Duration = Duration::from_millis(50);
 /// A program that writes all the time does not delay a round for longer.
 const LONGEST: Duration = Duration::from_secs(2);
@@ -39,7 +41,8 @@ impl EditTracker {
         self.changes.are_waiting() && !changed(&self.seen, &list(&self.root), inputs).is_empty()
     }
 
-    /// The inputs that the next burst of edits changes, adds or removes. `None` if `stops` has become true.
+    /// The inputs that the next burst of edits changes, adds or removes. `None` if `stops` has
+    /// become true.
     pub(super) fn next(
         &mut self,
         inputs: &WatchedInputs,
@@ -81,7 +84,8 @@ fn list(root: &Path) -> Listing {
     files
 }
 
-/// Tells whether this process prints to a file. If the glob of a source matches it, each round would start the next one.
+/// Tells whether this process prints to a file. If the glob of a source matches it, each round
+/// would start the next one.
 #[cfg(unix)]
 fn own_logs() -> impl Fn(&Metadata) -> bool {
     use std::os::fd::AsFd;

@@ -52,7 +52,8 @@ pub(crate) struct WatchArgs {
     pub format: DataFormat,
 }
 
-/// After this number of tests for each core, their results are printed, and a signal ends the round.
+/// After this number of tests for each core, their results are printed, and a signal ends the
+/// round.
 const TESTS_AT_ONCE: usize = 4;
 
 /// Runs until a signal arrives, or nobody reads its output.
@@ -65,7 +66,8 @@ pub(super) fn exec(
     let root = workspace::root(global)?;
     let (workspace, report) = workspace::check(global)?;
 
-    // Mistakes in the command end it. Later, an edit can cause the same errors, and the next one can correct them.
+    // Mistakes in the command end it. Later, an edit can cause the same errors, and the next one
+    // can correct them.
     if args.run && !args.yes {
         runs::check_environment(&workspace)?;
     }

@@ -17,7 +17,8 @@ use runi_model::record::{NotWritten, RunStatus};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Refuses an environment whose outputs other people may read. `RUNI_ENV` can select it unnoticed, and so can an edit of `Runi.toml`.
+/// Refuses an environment whose outputs other people may read. `RUNI_ENV` can select it unnoticed,
+/// and so can an edit of `Runi.toml`.
 pub(super) fn check_environment(workspace: &Workspace) -> Result<(), CommandError> {
     let environment = workspace.environment();
     if environment.outputs.is_some()
@@ -26,9 +27,15 @@ pub(super) fn check_environment(workspace: &Workspace) -> Result<(), CommandErro
         return Ok(());
     }
     let name = &environment.name;
-    Err(CommandError::usage(format!("each edit would replace outputs of the environment `{name}`, which may be production"))
-        .hint(format!("use an environment with its own output location: `base = \"{name}\"` and `outputs = \"dev/me\"` in Runi.toml"))
-        .hint("or add `--yes`, if each edit should do this"))
+    Err(CommandError::usage(format!(
+        "each edit would replace outputs of the environment \
+         `{name}`, which may be production"
+    ))
+    .hint(format!(
+        "use an environment with its own output location: `base = \"{name}\"` and \
+             `outputs = \"dev/me\"` in Runi.toml"
+    ))
+    .hint("or add `--yes`, if each edit should do this"))
 }
 
 /// Why an edit must not start a scenario.
@@ -96,7 +103,8 @@ pub(super) fn run(
         workspace,
         pipelines.iter().flat_map(Pipeline::secrets),
     );
-    // The last interval is done, but with other code or other rows. A scenario that reads its own output would count the same rows twice.
+    // The last interval is done, but with other code or other rows. A scenario that reads its own
+    // output would count the same rows twice.
     let reads_itself = |pipeline: &Pipeline| {
         pipeline
             .nodes

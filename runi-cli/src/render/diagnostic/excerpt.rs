@@ -1,8 +1,10 @@
-//! The source text in a report. Long lines are cut to the part with the labels, so that they fit a terminal.
+//! The source text in a report. Long lines are cut to the part with the labels, so that they fit a
+//! terminal.
 
 use miette::{LabeledSpan, MietteError, MietteSpanContents, SourceCode, SourceSpan, SpanContents};
 
-/// The most bytes of a line that are shown. This also avoids a panic of miette for columns past 65,535.
+/// The most bytes of a line that are shown. This also avoids a panic of miette for columns past
+/// 65,535.
 const LONGEST_LINE: usize = 160;
 
 /// How many bytes before the first label are shown in a line that is cut.
@@ -97,7 +99,8 @@ impl SourceExcerpt {
     }
 }
 
-/// The part of a line that is shown, as offsets in the line. `start` is the offset of the line in the file.
+/// The part of a line that is shown, as offsets in the line. `start` is the offset of the line in
+/// the file.
 fn shown_part(body: &str, start: usize, labels: &[(usize, usize)]) -> (usize, usize) {
     if body.len() <= LONGEST_LINE {
         return (0, body.len());

@@ -101,7 +101,8 @@ impl DiagnosticRenderer {
     }
 }
 
-/// A diagnostic for miette, whose reports show one file each. Labels in other files become related reports.
+/// A diagnostic for miette, whose reports show one file each. Labels in other files become related
+/// reports.
 #[derive(Debug)]
 struct MietteReport {
     message: String,

@@ -1,5 +1,5 @@
-//! Renders every finding with excerpts of both versions, affected places, and results from current data. This is often longer than a
-//! screen, so what is denied comes last.
+//! Renders every finding with excerpts of both versions, affected places, and results from current
+//! data. This is often longer than a screen, so what is denied comes last.
 
 use super::{importance, mark, side};
 use crate::render::diagnostic::DiagnosticRenderer;

@@ -7,7 +7,8 @@ use crate::render::text::plural;
 use runi_diff::render::{DecisionCounts, headline};
 use runi_diff::{FindingDecision, SideInfo, WorkspaceDiff};
 
-/// Renders a comparison, so that it fits a screen. With `all`, it has every finding, with excerpts of both versions.
+/// Renders a comparison, so that it fits a screen. With `all`, it has every finding, with excerpts
+/// of both versions.
 pub(crate) fn to_text(diff: &WorkspaceDiff, color: bool, all: bool) -> String {
     if all {
         excerpts::to_text(diff, color)

@@ -1,5 +1,5 @@
-//! Renders a comparison on one screen. The most important changes come first, with their place, their effect and the next step. Those that
-//! do not fit are counted.
+//! Renders a comparison on one screen. The most important changes come first, with their place,
+//! their effect and the next step. Those that do not fit are counted.
 
 use super::{by_decision, importance, mark};
 use crate::render::diagnostic::path_and_line;
@@ -10,8 +10,8 @@ use runi_model::diagnostic::Diagnostic;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many lines the view has, without the last ones, which say what is missing. With the summary and the next prompt, they fit a terminal
-/// with 24 lines.
+/// How many lines the view has, without the last ones, which say what is missing. With the summary
+/// and the next prompt, they fit a terminal with 24 lines.
 const LINES: usize = 18;
 /// The width at which a terminal wraps a line, in characters.
 const WIDTH: usize = 80;
@@ -100,7 +100,8 @@ pub(super) fn to_text(diff: &WorkspaceDiff) -> String {
     out
 }
 
-/// Removes what does not fit: first the details of the last blocks, then the last blocks. Returns the removed blocks.
+/// Removes what does not fit: first the details of the last blocks, then the last blocks. Returns
+/// the removed blocks.
 fn shorten(blocks: &mut Vec<SummaryBlock>) -> Vec<SummaryBlock> {
     let rows = |line: &String| line.chars().count().div_ceil(WIDTH).max(1);
     let mut left = LINES;

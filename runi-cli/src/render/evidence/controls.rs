@@ -1,4 +1,5 @@
-//! Which tables of evidence belong to which control. The titles are summaries, and not the words of the frameworks.
+//! Which tables of evidence belong to which control. The titles are summaries, and not the words of
+//! the frameworks.
 
 use clap::ValueEnum;
 use serde::Serialize;

@@ -13,8 +13,9 @@ use runi_api::v1::{self as api, CollectEvidenceRequest, Evidence};
 use serde::Serialize;
 use std::fmt::Write as _;
 
-const NOTICE: &str = "This is what one cluster of Runi has recorded. It is evidence, and does not say that a control is met or that anybody complies. \
-Controls that are not listed have no evidence here. Let your auditor review which evidence belongs to which control.";
+const NOTICE: &str = "This is what one cluster of Runi has recorded. It is evidence, and does \
+     not say that a control is met or that anybody complies. Controls that are not listed have \
+     no evidence here. Let your auditor review which evidence belongs to which control.";
 
 #[derive(Debug, Serialize)]
 pub(crate) struct EvidenceReport {

@@ -1,4 +1,5 @@
-//! Evidence as assessment results of OSCAL. They have an observation for each control and no findings, because a finding is a judgement.
+//! Evidence as assessment results of OSCAL. They have an observation for each control and no
+//! findings, because a finding is a judgement.
 
 use super::{ComplianceControl, EvidenceExhibit, EvidenceReport};
 use crate::render::text::indent;

@@ -15,12 +15,15 @@ use std::fmt::Write as _;
 const RECORD: &str = "Record of processing activities (GDPR, article 30)";
 
 const REMARKS: [&str; 3] = [
-    "This is evidence for a record, not a judgement about the law. It knows only fields that a contract labels as sensitive.",
-    "Roles say for whom a value is meant. Runi does not restrict access to the files, and deletes nothing when a time limit ends.",
+    "This is evidence for a record, not a judgement about the law. It knows only fields that a \
+     contract labels as sensitive.",
+    "Roles say for whom a value is meant. Runi does not restrict access to the files, and \
+     deletes nothing when a time limit ends.",
     "Pseudonyms and encrypted values are still personal data.",
 ];
 
-const NO_FIELDS: &str = "no scenario uses a sensitive field; label them with `@pii(category)`, `@access(role)` or `@classification(level)`";
+const NO_FIELDS: &str = "no scenario uses a sensitive field; label them with `@pii(category)`, \
+     `@access(role)` or `@classification(level)`";
 
 pub(crate) fn to_text(report: &PrivacyReport) -> String {
     if report.fields.is_empty() {
@@ -166,7 +169,8 @@ fn facts(activity: &ProcessingActivity) -> Vec<(&'static str, String)> {
     let entry = |key: &str, text: String| match missing.contains(&key) {
         true if matches!(key, "controller" | "officer") => {
             format!(
-                "missing; add `{key} = \"…\"` under `[privacy]` in Runi.toml, once for all activities"
+                "missing; add `{key} = \"…\"` under `[privacy]` in Runi.toml, once for all \
+                 activities"
             )
         }
         true if matches!(key, "purpose" | "transfers") => {

@@ -5,7 +5,8 @@ use super::sandbox::in_sandbox;
 use super::{Cluster, PROGRAM, errors};
 use crate::support::Space;
 
-/// Starts a real agent, after it has tried the token with another name. It begins only when the file `go` exists.
+/// Starts a real agent, after it has tried the token with another name. It begins only when the
+/// file `go` exists.
 const ADD: &str = r#"set -e
 echo "$RUNI_NODE $RUNI_CORES $RUNI_MEMORY_MB $RUNI_HERD $RUNI_LABELS" >> added
 cat > token
@@ -159,7 +160,8 @@ fn commands_that_fail_or_hang_and_nodes_that_never_come_are_reported() {
             ],
         );
     };
-    // The first removal fails, too. With one node at most, the next attempt has to wait for the second one.
+    // The first removal fails, too. With one node at most, the next attempt has to wait for the
+    // second one.
     start(
         &mut cluster,
         "echo \"no capacity for $(cat)\" >&2; exit 3",

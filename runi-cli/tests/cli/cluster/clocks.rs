@@ -11,8 +11,8 @@ use std::process::Command;
 pub(super) const MINUTE: i64 = 60;
 pub(super) const DAY: i64 = 24 * 60 * MINUTE;
 
-/// The wall clocks of nodes, which libfaketime changes. Monotonic clocks stay as they are, and so do the clocks in slices. A killed process leaves
-/// files in `/dev/shm`, so this needs a sandbox.
+/// The wall clocks of nodes, which libfaketime changes. Monotonic clocks stay as they are, and so
+/// do the clocks in slices. A killed process leaves files in `/dev/shm`, so this needs a sandbox.
 pub(super) struct Clocks {
     library: String,
     directory: PathBuf,

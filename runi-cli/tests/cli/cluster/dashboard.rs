@@ -1,4 +1,5 @@
-//! What the cluster knows about datasets, and who can see it in the dashboard. `tests/oracles/dashboard` uses the pages in a browser.
+//! What the cluster knows about datasets, and who can see it in the dashboard.
+//! `tests/oracles/dashboard` uses the pages in a browser.
 
 use super::tokens::two_herds;
 use super::{Cluster, SERVER, TIMEOUT};
@@ -10,7 +11,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Instant;
 
-/// `theirs` of the herd `other` reads what `ours` of the herd `team` writes. Of its three rows, one is bad.
+/// `theirs` of the herd `other` reads what `ours` of the herd `team` writes. Of its three rows, one
+/// is bad.
 fn chain() -> Space {
     let roles = "owner = { members = [\"@bob\"], can = [\"approve\"] }\nsupport = [\"@dan\"]\nreader = { members = [\"@cat\"], only = [\"read:catalog\"] }";
     let space = two_herds(roles);

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 const SINK: &str = "@sink(type=csv, path=\"out/rows.csv\")";
 
-/// Waits for the end of the run, and checks that it has failed for this reason. `kind` is the word for it in metrics.
+/// Waits for the end of the run, and checks that it has failed for this reason. `kind` is the word
+/// for it in metrics.
 fn fails_with(cluster: &Cluster, root: &Path, kind: &str, cause: &str) {
     let run = eventually("the end of the run", || cluster.ended_run(root));
     assert!(

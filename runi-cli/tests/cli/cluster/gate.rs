@@ -37,7 +37,8 @@ impl Gate {
         gate
     }
 
-    /// A workspace whose scenario `copy` appends the two rows to `out/rows`. It needs the secret `team/key`.
+    /// A workspace whose scenario `copy` appends the two rows to `out/rows`. It needs the secret
+    /// `team/key`.
     pub(super) fn space(&self) -> Space {
         let port = self.port;
         let space = Space::empty();

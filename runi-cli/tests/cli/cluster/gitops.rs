@@ -531,7 +531,8 @@ fn a_rollback_during_a_build_lasts() {
     space.replace(FEATURE, "out/second.csv", "out/third.csv");
     let _space = space.committed();
 
-    // The cluster notes which version runs before it fetches the commit, and the server holds it there.
+    // The cluster notes which version runs before it fetches the commit, and the server holds it
+    // there.
     let ((arrive, arrived), (release, released)) = (mpsc::channel(), mpsc::channel::<()>());
     let address = serve_with(&root, move || {
         let _ = (arrive.send(()), released.recv());

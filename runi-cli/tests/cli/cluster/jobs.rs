@@ -115,7 +115,8 @@ Scenario: copy
             .1
             .contains("Examples of quarantined rows")
     );
-    // The override has changed its writer, so this run replaces its rows. After the erasure, nothing is new to it.
+    // The override has changed its writer, so this run replaces its rows. After the erasure,
+    // nothing is new to it.
     cluster.text(root, &["runs", "trigger", "copy", "--wait"]);
     space.replace("in/a.csv", &format!("1,{ANN},30\n"), "");
     let subject = format!("Customer.email={ANN}");
@@ -443,7 +444,8 @@ fn an_erasure_removes_the_files_of_killed_runs_and_names_directories_that_it_doe
         scenarios.contains("succeeded")
     });
 
-    // This is what a killed run leaves. No agent is large enough for `huge`, which must not keep the erasure from starting.
+    // This is what a killed run leaves. No agent is large enough for `huge`, which must not keep
+    // the erasure from starting.
     let state = ".runi/cluster/shop/dev/load";
     space.write("out/.runi-tmp/staged", ANN);
     space.write(&format!("{state}/tmp/.runi-tmp/spills/rows"), ANN);

@@ -97,7 +97,8 @@ fn each_time_gets_one_run_while_two_servers_believe_that_they_lead() {
                 "{page}"
             );
 
-            // The leader sleeps through an election and a time. When it wakes up, the next time is due for it and for its successor.
+            // The leader sleeps through an election and a time. When it wakes up, the next time is
+            // due for it and for its successor.
             let sleeper = cluster.leader(root);
             cluster.use_addresses(&others(&sleeper));
             assert!(signal(cluster.process(&sleeper), "STOP"));
@@ -160,7 +161,8 @@ fn check_each_tick_has_one_run(cluster: &Cluster, root: &Path, first: i64) {
         each(&skips, "state"),
         ["WAITING", "SKIPPED", "SKIPPED", "SKIPPED"]
     );
-    // Each end is counted once, also those of the two runs of `runi apply`. The server that answers may be a moment behind.
+    // Each end is counted once, also those of the two runs of `runi apply`. The server that answers
+    // may be a moment behind.
     eventually("the counts", || {
         let metrics =
             Some(cluster.metrics()).filter(|metrics| metrics.contains("runi_runs_total"))?;

@@ -1,5 +1,6 @@
-//! Whatever fails, a cluster answers like a single node that never fails, and adds each batch of rows once. The tests are like those of
-//! [Jepsen](https://jepsen.io): clients work while a nemesis causes faults, and a checker reads what they have seen.
+//! Whatever fails, a cluster answers like a single node that never fails, and adds each batch of
+//! rows once. The tests are like those of [Jepsen](https://jepsen.io): clients work while a nemesis
+//! causes faults, and a checker reads what they have seen.
 
 mod batches;
 mod history;
@@ -158,7 +159,8 @@ fn no_fault_loses_or_doubles_a_write() {
         for faults in STEPS {
             step(&mut nemesis, faults, &|| {
                 clients.wait_for_writes();
-                // The cluster needs more than ten seconds to give up an agent. A short test waits for this only when one is cut off.
+                // The cluster needs more than ten seconds to give up an agent. A short test waits
+                // for this only when one is cut off.
                 if !(plan.length.is_zero() && matches!(faults, [(Fault::Pause, Role::Agent)])) {
                     batches.wait_for_run();
                 }

@@ -15,7 +15,8 @@ use std::time::Duration;
 const PUBLISHED: &str = "out/rows/_delta_log/00000000000000000000.json";
 
 impl Cluster {
-    /// Starts a server without data, so that it gets no runs. It waits this long for a missing agent.
+    /// Starts a server without data, so that it gets no runs. It waits this long for a missing
+    /// agent.
     pub(super) fn add_server(&mut self, name: &'static str, timeout: Duration, more: &[&str]) {
         let arguments = [SERVER, more].concat();
         let mut command = self.command(self.home.path(), &arguments);
@@ -96,7 +97,8 @@ fn the_run_of_a_lost_agent_is_done_again_with_the_result_of_one() {
     gate.wait_for_run();
     let [outer, _] = cluster.slice("second");
 
-    // The second one is lost when the rows are published, but the cluster does not know this. The agent waits for the outer process.
+    // The second one is lost when the rows are published, but the cluster does not know this. The
+    // agent waits for the outer process.
     assert!(signal(outer, "STOP"));
     gate.open();
     eventually("the rows", || space.exists(PUBLISHED).then_some(()));

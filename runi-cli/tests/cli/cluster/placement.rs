@@ -3,7 +3,8 @@
 use super::{Cluster, errors};
 use crate::support::Space;
 
-/// A workspace whose scenarios belong to the herd `team`. Each has a name, and the arguments of `@resources`.
+/// A workspace whose scenarios belong to the herd `team`. Each has a name, and the arguments of
+/// `@resources`.
 pub(super) fn team(scenarios: &[(&str, &str)]) -> Space {
     let space = Space::empty();
     let scenario = |(name, resources): &(&str, &str)| {

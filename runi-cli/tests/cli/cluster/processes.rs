@@ -75,7 +75,8 @@ impl Cluster {
         self.nodes[node].id()
     }
 
-    /// Waits until a node has a slice. Returns the process that the agent has started, and the one inside.
+    /// Waits until a node has a slice. Returns the process that the agent has started, and the one
+    /// inside.
     pub(super) fn slice(&self, node: &str) -> [u32; 2] {
         eventually("a slice", || {
             let outer = *children_of(self.process(node)).first()?;
@@ -83,7 +84,8 @@ impl Cluster {
         })
     }
 
-    /// The last run of the only scenario, if it has ended. `None` also while the cluster has no leader.
+    /// The last run of the only scenario, if it has ended. `None` also while the cluster has no
+    /// leader.
     pub(super) fn ended_run(&self, directory: &Path) -> Option<Value> {
         let listed: Value = serde_json::from_slice(
             &self

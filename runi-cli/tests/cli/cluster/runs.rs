@@ -20,7 +20,8 @@ fn a_workspace_runs_on_a_cluster() {
     let applied = cluster.run(root, &["apply", "--wait"]);
     assert!(applied.status.success(), "{}", errors(&applied));
     assert!(String::from_utf8_lossy(&applied.stdout).contains("+ notional-by-symbol"));
-    // The second scenario reads what the first one writes. The result has no masked columns, so it is the same as without a cluster.
+    // The second scenario reads what the first one writes. The result has no masked columns, so it
+    // is the same as without a cluster.
     let gold = space.text("out/gold/notional_by_symbol.csv");
     let local = trades();
     local.runi(&["run"]).exits(0);

@@ -1,4 +1,5 @@
-//! Runs a test as root with its own network, mounts, processes and temporary files. Linux removes all of them when the test ends, in any way.
+//! Runs a test as root with its own network, mounts, processes and temporary files. Linux removes
+//! all of them when the test ends, in any way.
 
 use crate::support::as_root;
 use crate::support::skip;

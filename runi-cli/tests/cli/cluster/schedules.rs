@@ -11,7 +11,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 const HOUR: i64 = 3600;
 
-/// `load` adds the rows of a day to a table. `copy` follows it by day, and `total` follows `copy`. `by-hand` has no schedule.
+/// `load` adds the rows of a day to a table. `copy` follows it by day, and `total` follows `copy`.
+/// `by-hand` has no schedule.
 const FEATURE: &str = r#"Feature: Days
 
 @herd(team)
@@ -78,7 +79,8 @@ fn list(text: &str) -> Vec<Value> {
 }
 
 impl Cluster {
-    /// The intervals and states of the runs that the schedule of a scenario has started, oldest first.
+    /// The intervals and states of the runs that the schedule of a scenario has started, oldest
+    /// first.
     fn scheduled(&self, root: &Path, scenario: &str) -> Vec<String> {
         let runs = list(&self.text(
             root,
@@ -164,7 +166,8 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
         set(1, 6);
         cluster.wait_for_row(&space, &day[0].to_string());
 
-        // The clock is set back, and the same time comes again after a restart. Then the laptop sleeps for two days.
+        // The clock is set back, and the same time comes again after a restart. Then the laptop
+        // sleeps for two days.
         cluster.kill("one");
         set(1, 5);
         start(&mut cluster);

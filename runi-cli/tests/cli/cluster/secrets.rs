@@ -40,14 +40,16 @@ fn assert_hidden(place: &str, text: &str) {
     );
 }
 
-/// A server without data, and the node `agent`, whose run has the canary and waits at the gate. Both print all that they can.
+/// A server without data, and the node `agent`, whose run has the canary and waits at the gate.
+/// Both print all that they can.
 fn running(gate: &Gate, root: &Path) -> Cluster {
     let mut cluster = Cluster::new();
     let home = cluster.home.path().to_owned();
     let start = |cluster: &mut Cluster, name, arguments: &[&str]| {
         let mut command = cluster.command(&home, arguments);
         command.arg("-vvv");
-        // The files of a protected process belong to root. That has to differ from the files of other processes.
+        // The files of a protected process belong to root. That has to differ from the files of
+        // other processes.
         if fs::metadata("/proc/self").unwrap().uid() == 0 {
             command.gid(65534);
         }
@@ -115,7 +117,8 @@ fn no_process_log_or_file_shows_a_secret() {
             ["0", "0", "bytes"],
             "{name}"
         );
-        // Linux shows in this way that a process is not dumpable. The directory keeps the owner of the process.
+        // Linux shows in this way that a process is not dumpable. The directory keeps the owner of
+        // the process.
         let owner = |file: &str| {
             fs::metadata(path(file))
                 .map(|found| (found.uid(), found.gid()))
@@ -157,7 +160,8 @@ fn no_process_log_or_file_shows_a_secret() {
     assert_eq!(String::from_utf8_lossy(&found.stdout), "");
 }
 
-/// The workspace of another herd, in which `eve` may do everything. Its scenario needs the secret `rival/key`.
+/// The workspace of another herd, in which `eve` may do everything. Its scenario needs the secret
+/// `rival/key`.
 fn rival() -> Space {
     let space = team(&[("steal", "memory=500MiB")]);
     fs::remove_file(space.path("herds/team.herd")).unwrap();

@@ -266,7 +266,8 @@ fn three_servers_survive_the_loss_of_any_one() {
 }
 
 fn check_rejected_joins_and_removal(cluster: &mut Cluster, root: &Path) {
-    // A join token for agents is not enough to become a server, and nobody can take the place of another node.
+    // A join token for agents is not enough to become a server, and nobody can take the place of
+    // another node.
     let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
     let attempt = |name, arguments: &[&str]| errors(&cluster.attempt(root, name, arguments));
     assert!(

@@ -110,7 +110,8 @@ fn a_step_without_enough_memory_is_named() {
     assert!(!space.exists("out/rows.csv"));
 }
 
-/// Waits for the slices of a run with one step. Returns the inner process of the step, and that of the run.
+/// Waits for the slices of a run with one step. Returns the inner process of the step, and that of
+/// the run.
 fn slices(cluster: &Cluster) -> [u32; 2] {
     eventually("two slices", || {
         let inner: Vec<u32> = children_of(cluster.process("one"))

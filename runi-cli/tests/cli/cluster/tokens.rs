@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tonic::{Code, Status};
 
-/// The scenario `ours` is in the herd `team`, which has these roles, and `theirs` is in `other`, where `ada` may run.
+/// The scenario `ours` is in the herd `team`, which has these roles, and `theirs` is in `other`,
+/// where `ada` may run.
 pub(super) fn two_herds(roles: &str) -> Space {
     let space = team(&[("ours", "memory=500MiB"), ("theirs", "memory=500MiB")]);
     space.replace(
@@ -52,7 +53,8 @@ impl Cluster {
         login["token"].as_str().unwrap().to_owned()
     }
 
-    /// Lets an account create a scoped token, which [`Self::run_as`] knows as `name`. Returns its id.
+    /// Lets an account create a scoped token, which [`Self::run_as`] knows as `name`. Returns its
+    /// id.
     fn narrow(&self, account: &str, root: &Path, name: &str, options: &[&str]) -> String {
         let out = self.account(name);
         let (code, text) = self.run_as(
@@ -404,7 +406,8 @@ fn crafted_tokens_are_refused() {
     let token = create(&cluster, "1h");
     assert!(cluster.accepts(&token));
 
-    // Others can verify it with the public key, and a cloud does not take it for the token of a run.
+    // Others can verify it with the public key, and a cloud does not take it for the token of a
+    // run.
     let keys = cluster.public_keys();
     let key =
         DecodingKey::from_jwk(&serde_json::from_value::<JwkSet>(keys.clone()).unwrap().keys[0])

@@ -131,7 +131,8 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// If `RUNI_OLDER_PROGRAM` names an older version, the cluster begins with it, and each restart is an upgrade.
+/// If `RUNI_OLDER_PROGRAM` names an older version, the cluster begins with it, and each restart is
+/// an upgrade.
 #[test]
 fn servers_are_restarted_in_turn_while_runs_go_on() {
     let space = team(&[("copy", "memory=500MiB")]);

@@ -399,7 +399,8 @@ fn runs_that_end_without_a_record_are_counted_and_told() {
         ) >= 0.1
     );
 
-    // The second run loses its agent, and is cancelled while it waits. The counters survive the restart.
+    // The second run loses its agent, and is cancelled while it waits. The counters survive the
+    // restart.
     cluster.text(root, &["runs", "trigger"]);
     expect_events(&receiver, "copy-rows", &["START", "FAIL", "START"]);
     cluster.text(root, &["cluster", "drain", "one"]);

@@ -1,4 +1,5 @@
-//! Plugins that loop, eat memory, lie, or try to get more than they were given. A run stops, and publishes nothing.
+//! Plugins that loop, eat memory, lie, or try to get more than they were given. A run stops, and
+//! publishes nothing.
 
 use super::{CODE, FUNCTION, STEP, as_program, component, returning, stream, with_steps};
 use crate::support::{CommandResult, Space};
@@ -85,7 +86,8 @@ fn a_component_gets_no_authority() {
 #[test]
 fn a_component_remembers_nothing() {
     let space = with_steps("  @step(name=Twice)\n    @do name = same(same(name))");
-    // It leaves a mark in a variable, beside its constants, in its first memory, and in a small and a large memory that it has added.
+    // It leaves a mark in a variable, beside its constants, in its first memory, and in a small and
+    // a large memory that it has added.
     let mark = |at| {
         format!(
             "(if (i32.load (i32.const {at})) (then unreachable)) (i32.store (i32.const {at}) (i32.const 1))"

@@ -20,7 +20,8 @@ pub enum Answer {
     Changed,
 }
 
-/// A registry in memory with the parts of the OCI distribution specification that are needed. Its lists have one entry per page.
+/// A registry in memory with the parts of the OCI distribution specification that are needed. Its
+/// lists have one entry per page.
 pub struct Registry {
     pub address: SocketAddr,
     pub state: Arc<Mutex<State>>,

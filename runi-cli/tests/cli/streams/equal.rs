@@ -1,4 +1,5 @@
-//! Random streams that are cut, shuffled and killed at random give the rows of one batch over all records that were not late.
+//! Random streams that are cut, shuffled and killed at random give the rows of one batch over all
+//! records that were not late.
 
 use super::log::{Disk, DiskSink, Topic};
 use super::{INVALID, OTHERS, SINKS, event, lines, options, quarantined, space, with_logs};
@@ -24,7 +25,8 @@ enum Fault {
 
 #[derive(Debug, Clone)]
 struct Case {
-    /// For each record: the seconds since the one before, its delay, its user, its partition and its kind.
+    /// For each record: the seconds since the one before, its delay, its user, its partition and
+    /// its kind.
     records: Vec<(u64, u64, u8, i32, u8)>,
     /// For each step: how many records arrive before it, and what goes wrong.
     steps: Vec<(usize, Fault)>,
@@ -101,7 +103,8 @@ fn topics(pipeline: &Pipeline) -> (Topic, Topic, impl Fn(i32, &str) + use<>) {
     })
 }
 
-/// With `late=update`, returns the watermark in seconds and the rows of the table, as they were before all windows were closed.
+/// With `late=update`, returns the watermark in seconds and the rows of the table, as they were
+/// before all windows were closed.
 fn run_as_stream(space: &Space, pipeline: &Pipeline, case: &Case) -> Option<(i64, Vec<Row>)> {
     let (events, others, add) = topics(pipeline);
     let disk = Arc::new(Disk(usize::MAX.into()));

@@ -477,7 +477,11 @@ impl ScalingStep<'_> {
                     .and_then(|need| Some((self.obstacle(&need, node)?, need)));
 
                 let problem = unhelped.as_ref().map(|(obstacle, need)| {
-                    format!("adds no more nodes for the run {} and those like it, because `{name}` {obstacle}", need.request.run)
+                    format!(
+                        "adds no more nodes for the run {} and those like it, because \
+                         `{name}` {obstacle}",
+                        need.request.run
+                    )
                 });
                 let action = problem
                     .clone()

@@ -311,7 +311,8 @@ impl HerdShare {
         let (herd, slices) = (&request.herd, self.slices);
         if self.quotas.slices.is_some_and(|quota| slices >= quota) {
             return Err(WaitReason::ForRuns(format!(
-                "waits for another run of the herd `{herd}`, which may have {slices} at the same time"
+                "waits for another run of the herd `{herd}`, which may have {slices} at the same \
+                 time"
             )));
         }
         let quota = ResourceAmount(
@@ -400,7 +401,8 @@ impl HerdShare {
                     ", ",
                 );
                 format!(
-                    "waits for an agent without the taint {taints}, or until the herd `{herd}` has it in `[isolation] tolerates`"
+                    "waits for an agent without the taint {taints}, or until the herd `{herd}` \
+                     has it in `[isolation] tolerates`"
                 )
             }
             Some(PlacementObstacle::NotStrict) => format!(

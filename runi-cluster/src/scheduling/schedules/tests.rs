@@ -33,7 +33,8 @@ fn follower() -> Schedule {
     Schedule::new(ScheduleTrigger::Inputs)
 }
 
-/// The name, the schedule, the unit of its intervals if it has any, and the scenarios that it reads.
+/// The name, the schedule, the unit of its intervals if it has any, and the scenarios that it
+/// reads.
 type Scenario<'a> = (&'a str, Schedule, &'a str, &'a [&'a str]);
 
 fn deployment(scenarios: &[Scenario<'_>]) -> Deployment {

@@ -111,7 +111,8 @@ pub(super) async fn create_account(
 
     if !is_name(&name) || !groups.iter().all(|group| is_name(group)) {
         return Err(Status::invalid_argument(
-            "names of accounts and groups have up to 200 letters, digits, `-`, `_`, `.`, `@`, `/`, `:` and `+`",
+            "names of accounts and groups have up to 200 letters, digits, `-`, `_`, `.`, `@`, \
+             `/`, `:` and `+`",
         ));
     }
     check_signing_key(&signing_key)?;

@@ -74,7 +74,8 @@ pub(super) async fn list_datasets(
                     "`runi cluster catalog --herd HERD` lists a herd of another workspace",
                 );
                 return Err(Status::internal(format!(
-                    "the leader cannot build the catalog of `{workspace}` in `{environment}`: {reason}; {next}"
+                    "the leader cannot build the catalog of `{workspace}` in `{environment}`: \
+                     {reason}; {next}"
                 )));
             }
         }

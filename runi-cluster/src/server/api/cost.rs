@@ -255,14 +255,16 @@ pub(super) async fn set_prices(
         .filter(|_| list.currency != currency)
     {
         let message = format!(
-            "earlier prices are in {}, and sums need one currency; `--from {first}` replaces all of them",
+            "earlier prices are in {}, and sums need one currency; `--from {first}` replaces all \
+             of them",
             list.currency
         );
         return Err(Status::failed_precondition(message));
     }
 
     let action = format!(
-        "set the prices from {from} on, in {currency}: cpu {cpu}, memory {memory}, read {read}, written {written}"
+        "set the prices from {from} on, in {currency}: cpu {cpu}, memory {memory}, read {read}, \
+         written {written}"
     );
     list.since.insert(
         from,

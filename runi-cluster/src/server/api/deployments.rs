@@ -29,7 +29,8 @@ pub(super) fn or_default(environment: String) -> String {
 
 pub(super) fn not_deployed(workspace: &str, environment: &str) -> Status {
     Status::not_found(format!(
-        "the cluster does not run `{workspace}` in the environment `{environment}`; `--env` names another one"
+        "the cluster does not run `{workspace}` in the environment `{environment}`; `--env` \
+         names another one"
     ))
 }
 

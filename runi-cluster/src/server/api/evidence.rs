@@ -39,7 +39,9 @@ pub(super) async fn collect_evidence(
         }
         None if caller.is_admin => {}
         None => {
-            let reason = "only administrators can export the evidence of the whole cluster; `--herd` names your herd".to_owned();
+            let reason = "only administrators can export the evidence of the whole cluster; \
+                 `--herd` names your herd"
+                .to_owned();
             return Err(cluster
                 .auth
                 .deny(&caller.name, "export evidence", reason)

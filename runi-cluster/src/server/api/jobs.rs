@@ -162,7 +162,8 @@ async fn herd_to_erase(
     Err(Status::invalid_argument(match names.is_empty() {
         true => format!("`{workspace}` has no scenarios"),
         false => format!(
-            "the scenarios of `{workspace}` are in {names}; erase in each of these herds with `--herd NAME`"
+            "the scenarios of `{workspace}` are in {names}; erase in each of these herds with \
+             `--herd NAME`"
         ),
     }))
 }

@@ -128,7 +128,8 @@ fn redact_error(
     {
         return error;
     }
-    let next = "only those with a role in all of its herds see the reason, but `runi check --var NAME=VALUE` shows errors";
+    let next = "only those with a role in all of its herds see the reason, but \
+         `runi check --var NAME=VALUE` shows errors";
     Status::new(
         error.code(),
         format!("the overrides would not fit the workspace; {next}"),

@@ -53,7 +53,8 @@ pub(super) async fn get_page(
     let datasets = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
     if datasets.is_empty() && !cluster.auth.has_any_role(&caller)? {
         let text = format!(
-            "`{}` has no role that can `read:catalog` or `read:runs`. Ask the owner of a herd to add you to its `[roles]`.",
+            "`{}` has no role that can `read:catalog` or `read:runs`. Ask the owner of a herd to \
+             add you to its `[roles]`.",
             caller.name
         );
         return Ok(Response::new(api::Page {
@@ -140,10 +141,14 @@ impl DashboardView {
                 )
             }
             PageName::Run(id) => {
-                let (run, _) = known_run(cluster, id, &self.caller).map_err(|error| match error.code() {
-                    Code::NotFound => Status::not_found("there is no such run, you may not see it, or only its summary is still kept"),
-                    _ => error,
-                })?;
+                let (run, _) =
+                    known_run(cluster, id, &self.caller).map_err(|error| match error.code() {
+                        Code::NotFound => Status::not_found(
+                            "there is no such run, you may not see it, or only \
+                         its summary is still kept",
+                        ),
+                        _ => error,
+                    })?;
                 let is_own = |catalog: &&Arc<Catalog>| {
                     catalog.workspace == run.workspace && catalog.environment == run.environment
                 };

@@ -28,7 +28,8 @@ const MIN_COMMIT_DIGITS: usize = 12;
 
 fn missing(workspace: &str, environment: &str) -> Status {
     Status::not_found(format!(
-        "the cluster follows no branch for `{workspace}` in `{environment}`; `runi cluster gitops list` shows all"
+        "the cluster follows no branch for `{workspace}` in `{environment}`; \
+         `runi cluster gitops list` shows all"
     ))
 }
 
@@ -137,7 +138,8 @@ fn check_account_and_secret(cluster: &Cluster, repository: &Repository) -> Resul
     let (herd, name) = secret.split_once('/').unwrap_or_default();
     if !secret.is_empty() && secret_key(herd, name).row(&cluster.barn)?.is_none() {
         return Err(Status::not_found(
-            "the cluster has no secret with this name; `runi cluster secret set HERD/NAME` stores one",
+            "the cluster has no secret with this name; `runi cluster secret set HERD/NAME` \
+             stores one",
         ));
     }
     Ok(())
@@ -280,7 +282,8 @@ pub(super) async fn sync_repository(
             }
             if named.len() < MIN_COMMIT_DIGITS || !head.starts_with(named) {
                 let message = format!(
-                    "the cluster has seen the commit `{}` last; name it with {MIN_COMMIT_DIGITS} digits or more",
+                    "the cluster has seen the commit `{}` last; name it with {MIN_COMMIT_DIGITS} \
+                     digits or more",
                     short(&head)
                 );
                 return Err(Status::failed_precondition(message));

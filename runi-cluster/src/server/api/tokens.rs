@@ -32,7 +32,9 @@ pub(super) async fn create_token(
     } = request.into_inner();
 
     if caller.scope.is_some() {
-        let reason = "a token of `runi cluster auth token` cannot create others; use the credentials of the account".to_owned();
+        let reason = "a token of `runi cluster auth token` cannot create others; use the \
+             credentials of the account"
+            .to_owned();
         return Err(cluster
             .auth
             .deny(&caller.name, "create a token", reason)
@@ -74,7 +76,8 @@ pub(super) async fn create_token(
         .is_none()
     {
         return Err(Status::resource_exhausted(format!(
-            "an account can create {MAX_RECORDS_PER_MINUTE} tokens in a minute; use one several times"
+            "an account can create {MAX_RECORDS_PER_MINUTE} tokens in a minute; use one several \
+             times"
         )));
     }
 
@@ -88,7 +91,8 @@ pub(super) async fn create_token(
         >= MAX_TOKENS
     {
         let message = format!(
-            "an account can have {MAX_TOKENS} valid tokens; let them end sooner, or use `runi cluster auth revoke`"
+            "an account can have {MAX_TOKENS} valid tokens; let them end sooner, or use \
+             `runi cluster auth revoke`"
         );
         return Err(Status::resource_exhausted(message));
     }

@@ -56,7 +56,10 @@ pub(super) fn missing_secrets(
         if is_allowed(cluster, caller, Permission::ReadSecrets, herd)?
             && cluster.secrets.value(herd, name)?.is_none()
         {
-            warnings.push(format!("the secret `secret://{herd}/{name}` is missing; `runi cluster secret set {herd}/{name}` stores it"));
+            warnings.push(format!(
+                "the secret `secret://{herd}/{name}` is missing; \
+                 `runi cluster secret set {herd}/{name}` stores it"
+            ));
         }
     }
 

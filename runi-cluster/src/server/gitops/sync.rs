@@ -163,7 +163,8 @@ impl BranchSyncer {
                     format!("{} --force {}", sync_command(repository), short(&head)),
                 );
                 let reason = format!(
-                    "the branch does not contain {applied} any more, which was applied; if this is right, use `{next}`"
+                    "the branch does not contain {applied} any more, which was applied; if this \
+                     is right, use `{next}`"
                 );
                 set(progress, State::Rewritten, &reason);
                 return Ok(());

@@ -64,7 +64,8 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
         if REPEATABLE.contains(&route.call.name()) {
             parameters.push(json!({
                 "name": IDEMPOTENCY_KEY, "in": "header", "schema": { "type": "string" },
-                "description": "Any text. If the same request comes again with it within a day, it starts no runs, and gets the same answer.",
+                "description": "Any text. If the same request comes again with it within a day, \
+                     it starts no runs, and gets the same answer.",
             }));
         }
 

@@ -1,7 +1,8 @@
 //! Finds the end of a long log on the local disk.
 //!
-//! The library lists the log from its last checkpoint on. An object store starts there, but a directory can only be read as a whole, and a
-//! stream adds millions of entries to it. So this store looks for the names that can follow the checkpoint.
+//! The library lists the log from its last checkpoint on. An object store starts there, but a
+//! directory can only be read as a whole, and a stream adds millions of entries to it. So this
+//! store looks for the names that can follow the checkpoint.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -35,7 +36,8 @@ impl LocalStore {
         }
     }
 
-    /// The entries and checkpoints from the version in `offset` on. `None` if the directory must be listed.
+    /// The entries and checkpoints from the version in `offset` on. `None` if the directory must be
+    /// listed.
     fn probe(&self, log: &Path, offset: &Path) -> Option<Vec<ObjectMeta>> {
         let first: u64 = offset
             .filename()?

@@ -53,7 +53,8 @@ pub(crate) async fn load(table: &Path) -> DeltaResult<Option<DeltaTable>> {
         return Ok(None);
     }
     table.load().await?;
-    // The library ignores an empty entry, and with it the rows that somebody wanted to add or remove.
+    // The library ignores an empty entry, and with it the rows that somebody wanted to add or
+    // remove.
     let entry = commit_uri_from_version(Some(table.snapshot()?.version()));
     if table
         .log_store()
@@ -133,7 +134,8 @@ pub(crate) fn message(error: &DeltaTableError) -> String {
         .to_owned()
 }
 
-/// The error of the operating system or of a store that has caused `error`. `None` if something is wrong with the table itself.
+/// The error of the operating system or of a store that has caused `error`. `None` if something is
+/// wrong with the table itself.
 pub(crate) fn io_error(error: &DeltaTableError) -> Option<std::io::Error> {
     object::failed_request(&with_causes(error)).or_else(|| os_error(error))
 }

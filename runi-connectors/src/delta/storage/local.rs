@@ -34,7 +34,8 @@ impl TableStorage for LocalTableStorage<'_> {
         for entry in std::fs::read_dir(self.0).map_err(StorageError::io("read", self.0))? {
             let name = entry.map_err(StorageError::io("read", self.0))?.file_name();
             let name = name.to_string_lossy();
-            // A first run creates an empty log, and then moves its files here. It may have been killed before its commit.
+            // A first run creates an empty log, and then moves its files here. It may have been
+            // killed before its commit.
             let is_own = name == "_delta_log" || file_id(&name).is_some() || name.contains('=');
             let ignored = name == DIRECTORY
                 || name == SINK_STATE_DIRECTORY

@@ -25,7 +25,8 @@ pub(super) enum EntryId {
 
 /// Every method can be called again after an error, also by another process.
 pub(super) trait TableStorage: Debug + Send + Sync {
-    /// Rejects a place with files that is not a table. Maintenance of the table, such as a vacuum, would delete these files.
+    /// Rejects a place with files that is not a table. Maintenance of the table, such as a vacuum,
+    /// would delete these files.
     fn check_empty(&self) -> Result<(), StorageError>;
 
     /// Whether the log has no entry.
@@ -46,13 +47,15 @@ pub(super) trait TableStorage: Debug + Send + Sync {
     /// Whether the table has this file.
     fn has(&self, name: &str) -> Result<bool, StorageError>;
 
-    /// Puts staged files into the table. Readers ignore them until a commit. Returns false if one of them is lost.
+    /// Puts staged files into the table. Readers ignore them until a commit. Returns false if one
+    /// of them is lost.
     fn place(&self, files: &[FilePlacement]) -> Result<bool, StorageError>;
 
     /// Takes the files out of a table that has not accepted them.
     fn withdraw(&self, files: &[FilePlacement]) -> Result<(), StorageError>;
 
-    /// Creates an entry of the log from a staged file. Returns false if it exists already. All `files` are durable before.
+    /// Creates an entry of the log from a staged file. Returns false if it exists already. All
+    /// `files` are durable before.
     fn commit(
         &self,
         version: u64,

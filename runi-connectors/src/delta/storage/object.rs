@@ -1,4 +1,5 @@
-//! Tables in an object store. A commit is a conditional request: the store refuses it if the entry exists already.
+//! Tables in an object store. A commit is a conditional request: the store refuses it if the entry
+//! exists already.
 
 use super::{EntryId, FilePlacement, TableStorage, not_empty};
 use crate::delta::data_file::file_id;
@@ -79,7 +80,8 @@ impl TableStorage for ObjectTableStorage<'_> {
                 .to_owned()
         };
 
-        // A first run uploads its files before it decides to publish, and may have been killed then.
+        // A first run uploads its files before it decides to publish, and may have been killed
+        // then.
         let is_foreign = |name: &String| {
             ready(file_id(name).is_none() && name.split('/').next() != Some(SINK_STATE_DIRECTORY))
         };

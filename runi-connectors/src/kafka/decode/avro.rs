@@ -1,6 +1,7 @@
 //! Converts Avro to JSON.
 //!
-//! `apache-avro` parses the schemas. Its decoder trusts a message too much: it reads a missing value as null, and has no limit for the depth.
+//! `apache-avro` parses the schemas. Its decoder trusts a message too much: it reads a missing
+//! value as null, and has no limit for the depth.
 
 use super::{MAX_VALUE, PoisonMessage, WriterSchemaError, text};
 use crate::kafka::registry::RegisteredSchema;
@@ -12,7 +13,8 @@ use serde_json::Value;
 /// How deeply values may be nested.
 const MAX_DEPTH: u32 = 100;
 
-/// The most bytes of JSON for each byte of a message. A list can claim to have billions of items that need no bytes.
+/// The most bytes of JSON for each byte of a message. A list can claim to have billions of items
+/// that need no bytes.
 const MAX_GROWTH: usize = 1024;
 
 /// The parser calls itself for each level of a schema, and follows references while it does so.
@@ -70,7 +72,8 @@ impl AvroDecoder {
     }
 }
 
-/// A schema without its defaults and aliases, which say nothing about the bytes. Registries accept wrong ones, but the parser does not.
+/// A schema without its defaults and aliases, which say nothing about the bytes. Registries accept
+/// wrong ones, but the parser does not.
 fn for_writers(text: &str) -> Result<String, WriterSchemaError> {
     fn remove(value: &mut Value) {
         match value {

@@ -42,7 +42,8 @@ impl EnvelopePart {
         })
     }
 
-    /// Whether the part only counts if the value has nothing for its field. A value must not forge its offset or its time.
+    /// Whether the part only counts if the value has nothing for its field. A value must not forge
+    /// its offset or its time.
     pub(super) fn is_fallback(self) -> bool {
         matches!(self, Self::KeyField | Self::Deleted)
     }
@@ -141,7 +142,8 @@ impl EnvelopePart {
             return Ok(Ok(cell));
         }
 
-        // A key is often a record. Its other entries may be sensitive, so they never take the place of a missing one.
+        // A key is often a record. Its other entries may be sensitive, so they never take the place
+        // of a missing one.
         if self == Self::KeyField {
             let mut entry = CellSpan::NULL;
             let record = JsonScanner::new(out, start, out.len()).record(

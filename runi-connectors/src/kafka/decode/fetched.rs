@@ -19,7 +19,8 @@ pub(crate) struct FetchedMessages {
     pub(crate) partition: i32,
     pub(super) list: Vec<FetchedMessage>,
     data: Vec<u8>,
-    /// The size of the keys and the values. Headers do not count, because the pieces must not depend on the contract.
+    /// The size of the keys and the values. Headers do not count, because the pieces must not
+    /// depend on the contract.
     size: usize,
     limits: ReadOptions,
     /// For the value of a header. `None` if nobody needs headers.
@@ -80,7 +81,8 @@ impl FetchedMessages {
         self.size += self.data.len() - start;
 
         let headers = self.header_value.and_then(|write| {
-            // `rdkafka` panics if the name of a header is not UTF-8. Of several headers with one name, the last one counts.
+            // `rdkafka` panics if the name of a header is not UTF-8. Of several headers with one
+            // name, the last one counts.
             let all = || {
                 Ok(message
                     .headers()

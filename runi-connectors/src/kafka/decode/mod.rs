@@ -1,7 +1,7 @@
 //! Converts the messages of a topic to batches.
 //!
-//! Each value becomes a JSON object first, whatever its format and the version of its schema. So all formats have the types, the drift and
-//! the quarantine of JSON lines.
+//! Each value becomes a JSON object first, whatever its format and the version of its schema. So
+//! all formats have the types, the drift and the quarantine of JSON lines.
 
 mod avro;
 mod batch;
@@ -64,7 +64,8 @@ impl WriterSchema {
         }
     }
 
-    /// A field of Protobuf whose number belongs to another field in `next`, or that has another number there.
+    /// A field of Protobuf whose number belongs to another field in `next`, or that has another
+    /// number there.
     pub(crate) fn moved_field(&self, next: &Self) -> Option<String> {
         protobuf::moved_field(&self.first_message()?, &next.first_message()?)
     }

@@ -9,7 +9,8 @@ use prost_reflect::{
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use std::collections::HashMap;
 
-/// Files that a registry knows, so that schemas import them without a reference. Those of Protobuf itself come with the compiler.
+/// Files that a registry knows, so that schemas import them without a reference. Those of Protobuf
+/// itself come with the compiler.
 pub(crate) const BUILT_IN: [(&str, &str); 5] = [
     (
         "confluent/meta.proto",
@@ -40,7 +41,8 @@ pub(crate) const BUILT_IN: [(&str, &str); 5] = [
     ),
 ];
 
-/// The messages of these files have a standard form in JSON. That of `Any` is left out, because it unpacks its bytes at any depth.
+/// The messages of these files have a standard form in JSON. That of `Any` is left out, because it
+/// unpacks its bytes at any depth.
 const STANDARD: [&str; 3] = [
     "google/protobuf/duration.proto",
     "google/protobuf/field_mask.proto",
@@ -50,7 +52,8 @@ const STANDARD: [&str; 3] = [
 /// The name of the schema itself among its imports.
 const MAIN: &str = "runi-registered.proto";
 
-/// The parser calls itself for each level of a schema. Comments can hide how many there are, so each bracket gets this much stack.
+/// The parser calls itself for each level of a schema. Comments can hide how many there are, so
+/// each bracket gets this much stack.
 const STACK_PER_BRACKET: usize = 32 << 10;
 
 /// The most opening brackets of a schema and its imports.
@@ -110,7 +113,8 @@ pub(super) fn compile(schema: &RegisteredSchema) -> Result<FileDescriptor, Write
     })
 }
 
-/// See [`WriterSchema::moved_field`](super::WriterSchema::moved_field). A field that only has a new name has not moved.
+/// See [`WriterSchema::moved_field`](super::WriterSchema::moved_field). A field that only has a new
+/// name has not moved.
 pub(super) fn moved_field(old: &MessageDescriptor, new: &MessageDescriptor) -> Option<String> {
     old.fields().find_map(
         |field| match (new.get_field_by_name(field.name()), field.kind()) {
@@ -141,7 +145,8 @@ pub(super) fn to_json(
     }
 }
 
-/// The bytes start with the indexes that lead to the message through its file. Without any, it is the first one.
+/// The bytes start with the indexes that lead to the message through its file. Without any, it is
+/// the first one.
 fn find_message(file: &FileDescriptor, body: &mut &[u8]) -> Option<MessageDescriptor> {
     let mut index = || {
         decode_varint(body)

@@ -59,7 +59,8 @@ pub(super) fn float<T: Debug + Copy + Into<f64>>(value: T, out: &mut Vec<u8>) {
     }
 }
 
-/// `unscaled` is a big-endian number in two's complement. If it is too large for any field, it stays bytes, and fails to convert.
+/// `unscaled` is a big-endian number in two's complement. If it is too large for any field, it
+/// stays bytes, and fails to convert.
 pub(super) fn decimal(unscaled: &[u8], scale: i64, out: &mut Vec<u8>) {
     let mut bytes = [if unscaled.first().is_some_and(|first| *first >= 128) {
         255

@@ -1,7 +1,7 @@
 //! Writes rows as the messages of a topic, to a file from which they are produced later.
 //!
-//! The file has the key and the value of each message, each after its length. The values lack the ID of their schema, which is known only
-//! when the run publishes.
+//! The file has the key and the value of each message, each after its length. The values lack the
+//! ID of their schema, which is known only when the run publishes.
 
 mod avro;
 mod protobuf;
@@ -22,7 +22,8 @@ use runi_model::ir::{MessageFormat, TopicOptions};
 use std::io::{self, Read, Write as _};
 use std::sync::Arc;
 
-/// The most bytes of a key and a value. With its headers, such a message is below the limit that brokers have by default.
+/// The most bytes of a key and a value. With its headers, such a message is below the limit that
+/// brokers have by default.
 const MAX_MESSAGE: usize = 1_000_000;
 
 /// In the place of the length of a key that is null, or of the value of a tombstone.
@@ -131,7 +132,8 @@ impl FileEncoder for MessageEncoder {
                     .map_err(|error| EncodeError::Unsupported(error.to_string()))?,
             }
             if key.map_or(0, <[u8]>::len) + value.len() > MAX_MESSAGE {
-                let why = "a row has more than 1 MB, which brokers refuse; shorten it in a step, or quarantine such rows with a rule";
+                let why = "a row has more than 1 MB, which brokers refuse; shorten it in a step, \
+                     or quarantine such rows with a rule";
                 return Err(EncodeError::Unsupported(why.to_owned()));
             }
 

@@ -1,4 +1,5 @@
-//! The changes of a table, through logical decoding. `docs/adr/0086-followers-get-old-and-new-rows.md` has the reasons.
+//! The changes of a table, through logical decoding.
+//! `docs/adr/0086-followers-get-old-and-new-rows.md` has the reasons.
 //!
 //! ```text
 //! published  whether the server sends all changes of the table, with the old rows
@@ -32,7 +33,8 @@ use std::time::{Duration, Instant};
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSqlOwned;
 
-/// The only publication that Runi reads. A scenario cannot name another, so the owners of the tables decide which of them can be followed.
+/// The only publication that Runi reads. A scenario cannot name another, so the owners of the
+/// tables decide which of them can be followed.
 const PUBLICATION: &str = "runi";
 
 /// How often a snapshot gives way to statements that lock its table.
@@ -122,7 +124,8 @@ impl PgChangeFeed {
                 let (address, id) = (session.address(), oldest as u32);
                 tracing::warn!(
                     target: "runi::waiting",
-                    "for a transaction to end before the snapshot of `{address}`: `select * from pg_stat_activity where backend_xid = '{id}'`"
+                    "for a transaction to end before the snapshot of `{address}`: \
+                     `select * from pg_stat_activity where backend_xid = '{id}'`"
                 );
                 tells_at += Duration::from_secs(60);
             }
@@ -130,7 +133,8 @@ impl PgChangeFeed {
         }
     }
 
-    /// Starts to read the table. If a statement such as `truncate` comes between the locks of two connections, it goes first.
+    /// Starts to read the table. If a statement such as `truncate` comes between the locks of two
+    /// connections, it goes first.
     fn read(&self, spec: &SourceSpec<'_>) -> Result<(Arc<PgSnapshot>, OpenSource), StorageError> {
         let connect = || {
             self.databases
@@ -179,15 +183,17 @@ impl ChangeFeed for PgChangeFeed {
         // A transaction from before the publication cannot be decoded.
         self.outwait(interrupt)?;
         let offset = self.slot.start()?;
-        // A transaction writes its commit to the log before others see it. So one before `offset` could still be missing in the snapshot.
+        // A transaction writes its commit to the log before others see it. So one before `offset`
+        // could still be missing in the snapshot.
         self.outwait(interrupt)?;
 
         let (snapshot, rows) = self.read(spec)?;
         let session = &snapshot.session;
         let found = session.query(
             format!(
-                "select (select count(*) from {table}), (pg_current_wal_insert_lsn() - '0/0')::int8, pg_snapshot_xmax(s)::text::int8, \
-                 array(select pg_snapshot_xip(s)::text::int8) from pg_current_snapshot() s"
+                "select (select count(*) from {table}), (pg_current_wal_insert_lsn() - \
+                 '0/0')::int8, pg_snapshot_xmax(s)::text::int8, array(select \
+                 pg_snapshot_xip(s)::text::int8) from pg_current_snapshot() s"
             ),
             &[],
         )?;

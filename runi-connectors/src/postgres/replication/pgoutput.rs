@@ -1,13 +1,15 @@
 //! Decodes the messages of the plugin `pgoutput` in version 1, and sums up what they change.
 //!
-//! The server sends whole transactions in the order of their commits. Each change removes a row, adds one, or does both. So the sum needs no key:
-//! a row that is added and removed again counts zero, and so does an update of columns that the contract does not have.
+//! The server sends whole transactions in the order of their commits. Each change removes a row,
+//! adds one, or does both. So the sum needs no key: a row that is added and removed again counts
+//! zero, and so does an update of columns that the contract does not have.
 
 use bytes::Buf;
 use runi_io::source::{FeedCursor, FeedLimits};
 use std::collections::HashMap;
 
-/// The memory that a changed row needs apart from its values: in the sum, in the batch, and for its key.
+/// The memory that a changed row needs apart from its values: in the sum, in the batch, and for its
+/// key.
 const OVERHEAD: usize = 128;
 
 const WITHOUT_OLD_ROW: DecodeStop =
@@ -71,9 +73,11 @@ pub(super) struct PgOutputDecoder {
     bounds: FeedLimits,
     /// For each table, where its rows have the columns. `None` if one is missing.
     places: HashMap<u32, Option<Vec<usize>>>,
-    /// The rows that the current transaction adds (1) and removes (-1). `None` if the stream has it already.
+    /// The rows that the current transaction adds (1) and removes (-1). `None` if the stream has it
+    /// already.
     current: Option<Vec<(TupleValues, i64)>>,
-    /// For each row of the complete transactions, when it first appeared, and how often it was added.
+    /// For each row of the complete transactions, when it first appeared, and how often it was
+    /// added.
     sum: HashMap<TupleValues, (usize, i64)>,
     seen: usize,
     bytes: usize,

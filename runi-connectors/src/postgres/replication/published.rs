@@ -12,9 +12,10 @@ use runi_model::diagnostics::changes::{NO_OLD_ROWS, NO_PRIVILEGE, NOT_PUBLISHED}
 use runi_model::ir::DELETED_FIELD;
 use tokio_postgres::Row;
 
-/// The table `$1`, its partitions, and the tables that inherit from it. `since` changes when one is attached again.
-const PARTS: &str = "with recursive parts(id, since) as (select to_regclass($1)::oid, '' \
-                     union all select inhrelid, i.xmin::text from pg_inherits i join parts on inhparent = id)";
+/// The table `$1`, its partitions, and the tables that inherit from it. `since` changes when one is
+/// attached again.
+const PARTS: &str = "with recursive parts(id, since) as (select to_regclass($1)::oid, '' union \
+     all select inhrelid, i.xmin::text from pg_inherits i join parts on inhparent = id)";
 
 pub(super) struct PublishedTable {
     /// With the column [`DELETED_FIELD`].
@@ -69,7 +70,8 @@ impl PublishedTable {
         };
         if !relation.add_deleted(spec) {
             let why = format!(
-                "Runi fills the field `{DELETED_FIELD}`, but the table has a column of this name; rename the column"
+                "Runi fills the field `{DELETED_FIELD}`, but the table has a column of this \
+                 name; rename the column"
             );
             return Err(problem(&NOT_PUBLISHED, session.address(), &why));
         }
@@ -94,7 +96,8 @@ impl PublishedTable {
         let parts = parts(session, &name)?;
         if let Some(part) = parts.iter().find(|part| !part.is_logged) {
             let why = format!(
-                "`{}` is a view, or a foreign or unlogged table, so it has no changes; read it with `since=`",
+                "`{}` is a view, or a foreign or unlogged table, so it has no changes; read it \
+                 with `since=`",
                 part.name
             );
             return Err(problem(&NOT_PUBLISHED, session.address(), &why));
@@ -120,11 +123,17 @@ impl PublishedTable {
             return Err(problem(&NOT_PUBLISHED, session.address(), &why));
         }
 
-        // The server replaces the row of a column in its catalog when it changes the type, even if only the values change.
+        // The server replaces the row of a column in its catalog when it changes the type, even if
+        // only the values change.
         let versions = session.query(
-            "select array(select concat_ws(' ', attname, a.xmin, array(select enumlabel from pg_enum where enumtypid = atttypid order by oid)) \
-             from pg_attribute a where attrelid = to_regclass($1) and attname in (select jsonb_array_elements_text($2::text::jsonb)) order by attnum)",
-            &[&name, &serde_json::Value::from(published.names()).to_string()],
+            "select array(select concat_ws(' ', attname, a.xmin, array(select enumlabel from \
+             pg_enum where enumtypid = atttypid order by oid)) from pg_attribute a where \
+             attrelid = to_regclass($1) and attname in (select \
+             jsonb_array_elements_text($2::text::jsonb)) order by attnum)",
+            &[
+                &name,
+                &serde_json::Value::from(published.names()).to_string(),
+            ],
         )?;
         let versions: Vec<String> = first(session, &versions, 0)?;
         let attached: Vec<(u32, &str)> = parts
@@ -171,13 +180,15 @@ impl PublishedTable {
 
         if let Some(column) = self.read().find(|column| column.is_generated) {
             return Some(format!(
-                "the server does not send the generated column `{}`; remove it from the contract, and compute it in a step",
+                "the server does not send the generated column `{}`; remove it from the \
+                 contract, and compute it in a step",
                 column.name
             ));
         }
         (*has_filter || self.read().any(|column| !columns.contains(&column.name))).then(|| {
             format!(
-                "the publication has only some rows or columns of `{name}`; run `alter publication {PUBLICATION} drop table {name}; {add}`"
+                "the publication has only some rows or columns of `{name}`; run \
+                 `alter publication {PUBLICATION} drop table {name}; {add}`"
             )
         })
     }
@@ -185,7 +196,8 @@ impl PublishedTable {
 
 /// The changes ignore the privileges on a table, so they must not show more than a `select`.
 fn check_privileges(session: &PgSession, table: &str) -> Result<(), StorageError> {
-    let query = "select has_table_privilege(id, 'select'), row_security_active(id), quote_ident(current_user) from cast(to_regclass($1) as oid) id";
+    let query = "select has_table_privilege(id, 'select'), row_security_active(id), \
+         quote_ident(current_user) from cast(to_regclass($1) as oid) id";
     let found = session.query(query, &[table])?;
     let user: String = first(session, &found, 2)?;
     let why = match (first(session, &found, 0)?, first(session, &found, 1)?) {
@@ -193,7 +205,8 @@ fn check_privileges(session: &PgSession, table: &str) -> Result<(), StorageError
             format!("the user may not read the table; run `grant select on {table} to {user}`")
         }
         (true, true) => format!(
-            "row-level security hides rows from the user, but not their changes; run `alter role {user} bypassrls`"
+            "row-level security hides rows from the user, but not their changes; run \
+             `alter role {user} bypassrls`"
         ),
         (true, false) => return Ok(()),
     };
@@ -202,10 +215,11 @@ fn check_privileges(session: &PgSession, table: &str) -> Result<(), StorageError
 
 fn parts(session: &PgSession, table: &str) -> Result<Vec<LeafTable>, StorageError> {
     let query = format!(
-        "{PARTS} select id, format('%I.%I', nspname, relname), since, relkind = 'r' and relpersistence = 'p', relreplident = 'f', \
-         rowfilter is not null, attnames::text[] from parts join pg_class c on c.oid = id join pg_namespace n on n.oid = relnamespace \
-         left join pg_publication_tables on pubname = '{PUBLICATION}' and schemaname = nspname and tablename = relname \
-         where relkind <> 'p' order by id"
+        "{PARTS} select id, format('%I.%I', nspname, relname), since, relkind = 'r' and \
+         relpersistence = 'p', relreplident = 'f', rowfilter is not null, attnames::text[] from \
+         parts join pg_class c on c.oid = id join pg_namespace n on n.oid = relnamespace left \
+         join pg_publication_tables on pubname = '{PUBLICATION}' and schemaname = nspname and \
+         tablename = relname where relkind <> 'p' order by id"
     );
     session
         .query(query, &[table])?
@@ -218,26 +232,30 @@ fn parts(session: &PgSession, table: &str) -> Result<Vec<LeafTable>, StorageErro
 /// A text that changes if the table was out of the publication for a while.
 fn publication(session: &PgSession, table: &str) -> Result<String, StorageError> {
     let query = format!(
-        "{PARTS} select pubinsert and pubupdate and pubdelete and pubtruncate and not pubviaroot, concat_ws(' ', p.oid, p.xmin, \
-         array(select oid from pg_publication_rel where prpubid = p.oid \
-           and prrelid in (select id from parts union select relid::oid from pg_partition_ancestors(to_regclass($1))) order by 1), \
-         array(select oid from pg_publication_namespace where pnpubid = p.oid \
-           and pnnspid in (select relnamespace from pg_class c join parts on c.oid = id) order by 1)) \
-         from pg_publication p where pubname = '{PUBLICATION}'"
+        "{PARTS} select pubinsert and pubupdate and pubdelete and pubtruncate and not \
+         pubviaroot, concat_ws(' ', p.oid, p.xmin, array(select oid from pg_publication_rel \
+         where prpubid = p.oid and prrelid in (select id from parts union select relid::oid from \
+         pg_partition_ancestors(to_regclass($1))) order by 1), array(select oid from \
+         pg_publication_namespace where pnpubid = p.oid and pnnspid in (select relnamespace from \
+         pg_class c join parts on c.oid = id) order by 1)) from pg_publication p where pubname = \
+         '{PUBLICATION}'"
     );
     let found = session.query(query, &[table])?;
 
     let why = if found.is_empty() {
         format!(
-            "the database has no publication `{PUBLICATION}`; run `create publication {PUBLICATION} for table {table}`"
+            "the database has no publication `{PUBLICATION}`; run \
+             `create publication {PUBLICATION} for table {table}`"
         )
     } else if first(session, &found, 0)? {
         return first(session, &found, 1);
     } else {
-        // With `publish_via_partition_root`, the server does not tell when a partition is truncated.
+        // With `publish_via_partition_root`, the server does not tell when a partition is
+        // truncated.
         format!(
-            "the publication leaves out some kinds of changes; run `alter publication {PUBLICATION} set (publish = 'insert, update, delete, \
-             truncate', publish_via_partition_root = false)`"
+            "the publication leaves out some kinds of changes; run `alter publication \
+             {PUBLICATION} set (publish = 'insert, update, delete, truncate', \
+             publish_via_partition_root = false)`"
         )
     };
     Err(problem(&NOT_PUBLISHED, session.address(), &why))

@@ -1,7 +1,9 @@
-//! The replication slot of a stream. Reading does not move it, so a batch that fails can be read again.
+//! The replication slot of a stream. Reading does not move it, so a batch that fails can be read
+//! again.
 //!
-//! A slot has no place for a note. But the offsets of the log are multiples of eight, and Runi moves a slot to one byte before an offset.
-//! So an odd offset tells that outputs depend on a slot, and an even one that no snapshot was committed yet.
+//! A slot has no place for a note. But the offsets of the log are multiples of eight, and Runi
+//! moves a slot to one byte before an offset. So an odd offset tells that outputs depend on a slot,
+//! and an even one that no snapshot was committed yet.
 
 use super::pgoutput::PgOutputDecoder;
 use super::{PUBLICATION, first, problem};
@@ -24,12 +26,13 @@ const SLOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A slot that keeps more bytes causes a warning.
 const LARGE: u64 = 1 << 30;
 
-const AHEAD: &str = "is ahead of the outputs. If another copy of the workspace runs this stream, give each an environment of its own. \
-                     Otherwise the outputs were restored or deleted";
+const AHEAD: &str = "is ahead of the outputs. If another copy of the workspace runs this stream, \
+     give each an environment of its own. Otherwise the outputs were restored or deleted";
 
 pub(super) struct ReplicationSlot {
     session: PgSession,
-    /// A scenario cannot choose it, so it cannot move or drop the slot of another program. It has only letters, digits and `_`.
+    /// A scenario cannot choose it, so it cannot move or drop the slot of another program. It has
+    /// only letters, digits and `_`.
     name: String,
     /// As in SQL.
     user: String,
@@ -77,7 +80,8 @@ impl ReplicationSlot {
         }
         if level != "logical" {
             let why = format!(
-                "`wal_level` is `{level}`; run `alter system set wal_level = logical`, and restart the server"
+                "`wal_level` is `{level}`; run `alter system set wal_level = logical`, and \
+                 restart the server"
             );
             return Err(problem(&NO_DECODING, session.address(), &why));
         }
@@ -120,9 +124,11 @@ impl ReplicationSlot {
     pub(super) fn state(&self) -> Result<Option<SlotState>, StorageError> {
         let session = &self.session;
         let found = session.query(
-            "select coalesce(confirmed_flush_lsn - '0/0', 0)::int8, greatest(pg_current_wal_lsn() - restart_lsn, 0)::int8, \
-             (wal_status <> 'lost' and confirmed_flush_lsn is not null and plugin = 'pgoutput' \
-             and to_jsonb(s) ->> 'invalidation_reason' is null) is true from pg_replication_slots s where slot_name::text = $1",
+            "select coalesce(confirmed_flush_lsn - '0/0', 0)::int8, \
+             greatest(pg_current_wal_lsn() - restart_lsn, 0)::int8, (wal_status <> 'lost' and \
+             confirmed_flush_lsn is not null and plugin = 'pgoutput' and to_jsonb(s) ->> \
+             'invalidation_reason' is null) is true from pg_replication_slots s where \
+             slot_name::text = $1",
             &[&self.name],
         )?;
         if found.is_empty() {
@@ -163,11 +169,14 @@ impl ReplicationSlot {
         Ok(is_taken.then(|| format!("the replication slot `{}` {AHEAD}", self.name)))
     }
 
-    /// Also for the other slots of Runi in this database. If a scenario was removed or renamed, nothing else would tell about its slot.
+    /// Also for the other slots of Runi in this database. If a scenario was removed or renamed,
+    /// nothing else would tell about its slot.
     pub(super) fn warnings(&self) -> Result<Vec<String>, StorageError> {
         let query = format!(
-            "select slot_name::text, kept, safe_wal_size from pg_replication_slots, cast(pg_current_wal_lsn() - restart_lsn as int8) kept \
-             where starts_with(slot_name::text, 'runi_') and database = current_database() and (kept > {LARGE} or kept > safe_wal_size) order by 1"
+            "select slot_name::text, kept, safe_wal_size from pg_replication_slots, \
+             cast(pg_current_wal_lsn() - restart_lsn as int8) kept where \
+             starts_with(slot_name::text, 'runi_') and database = current_database() and (kept > \
+             {LARGE} or kept > safe_wal_size) order by 1"
         );
 
         let warning = |row: &Row| -> Result<String, Error> {
@@ -184,7 +193,8 @@ impl ReplicationSlot {
                 "run the stream more often, and end long transactions".to_owned()
             } else {
                 format!(
-                    "it belongs to another stream; if that is gone, run `select pg_drop_replication_slot('{name}')`"
+                    "it belongs to another stream; if that is gone, run \
+                     `select pg_drop_replication_slot('{name}')`"
                 )
             };
             Ok(format!(
@@ -201,18 +211,22 @@ impl ReplicationSlot {
             .map_err(|error| self.session.failed(&error))
     }
 
-    /// Creates the slot unless it works. Returns an offset from which it has all changes. An existing slot stays where it is, because the
-    /// snapshot may never be committed.
+    /// Creates the slot unless it works. Returns an offset from which it has all changes. An
+    /// existing slot stays where it is, because the snapshot may never be committed.
     pub(super) fn start(&self) -> Result<u64, StorageError> {
         let name = &self.name;
         if !self.state()?.is_some_and(|state| state.is_valid) {
-            self.execute(&format!("select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = '{name}'"))?;
+            self.execute(&format!(
+                "select pg_drop_replication_slot(slot_name) from \
+                 pg_replication_slots where slot_name = '{name}'"
+            ))?;
             self.execute(&format!(
                 "select pg_create_logical_replication_slot('{name}', 'pgoutput')"
             ))?;
         }
         let (confirmed, started) = (self.state()?.unwrap_or_default().confirmed, Instant::now());
-        // A slot cannot go back. So it can only get an odd offset if the log has grown, for which a commit is enough.
+        // A slot cannot go back. So it can only get an odd offset if the log has grown, for which a
+        // commit is enough.
         if self.end()? <= confirmed {
             self.session.execute("select pg_current_xact_id()")?;
         }
@@ -225,7 +239,8 @@ impl ReplicationSlot {
     pub(super) fn advance(&self, offset: u64) -> Result<(), StorageError> {
         let (name, to) = (&self.name, lsn(offset.saturating_sub(1)));
         self.execute(&format!(
-            "select pg_replication_slot_advance(slot_name, {to}) from pg_replication_slots where slot_name = '{name}' and confirmed_flush_lsn <= {to}"
+            "select pg_replication_slot_advance(slot_name, {to}) from pg_replication_slots where \
+             slot_name = '{name}' and confirmed_flush_lsn <= {to}"
         ))
     }
 
@@ -237,11 +252,14 @@ impl ReplicationSlot {
         new: &dyn Fn() -> PgOutputDecoder,
     ) -> Result<PgOutputDecoder, StorageError> {
         let ids = ids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
-        // The rows of other tables stay on the server. The messages `D`, `I` and `U` begin with the ID of their table.
+        // The rows of other tables stay on the server. The messages `D`, `I` and `U` begin with the
+        // ID of their table.
         let query = format!(
-            "select data, number from pg_logical_slot_peek_binary_changes('{}', {}, {}, 'proto_version', '1', 'publication_names', '{PUBLICATION}') \
-             with ordinality c(lsn, xid, data, number) where get_byte(data, 0) not in (68, 73, 85) \
-             or substring(data from 2 for 4) in (select oidsend(id) from unnest('{{{ids}}}'::oid[]) id) order by number",
+            "select data, number from pg_logical_slot_peek_binary_changes('{}', {}, {}, \
+             'proto_version', '1', 'publication_names', '{PUBLICATION}') with ordinality c(lsn, \
+             xid, data, number) where get_byte(data, 0) not in (68, 73, 85) or substring(data \
+             from 2 for 4) in (select oidsend(id) from unnest('{{{ids}}}'::oid[]) id) order by \
+             number",
             self.name,
             lsn(bounds.end),
             bounds.changes
@@ -303,17 +321,34 @@ impl ReplicationSlot {
                     continue;
                 }
                 Some(&SqlState::OBJECT_IN_USE) => {
-                    let next = format!("`select active_pid from pg_replication_slots where slot_name = '{name}'` shows which one");
-                    (&SLOT_IN_USE, format!("another session uses the replication slot `{name}`; {next}"))
+                    let next = format!(
+                        "`select active_pid from pg_replication_slots where slot_name = '{name}'` \
+                         shows which one"
+                    );
+                    (
+                        &SLOT_IN_USE,
+                        format!("another session uses the replication slot `{name}`; {next}"),
+                    )
                 }
-                Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                    (&NO_PRIVILEGE, format!("the user may not use replication slots; run `alter role {user} replication`"))
-                }
-                Some(&SqlState::CONFIGURATION_LIMIT_EXCEEDED) if error.as_db_error().is_some_and(|error| error.hint().is_some()) => (
-                    &NO_DECODING,
-                    "the server has no free replication slot; drop one of `pg_replication_slots`, or raise `max_replication_slots`"
-                        .to_owned(),
+                Some(&SqlState::INSUFFICIENT_PRIVILEGE) => (
+                    &NO_PRIVILEGE,
+                    format!(
+                        "the user may not use replication slots; run \
+                         `alter role {user} replication`"
+                    ),
                 ),
+                Some(&SqlState::CONFIGURATION_LIMIT_EXCEEDED)
+                    if error
+                        .as_db_error()
+                        .is_some_and(|error| error.hint().is_some()) =>
+                {
+                    (
+                        &NO_DECODING,
+                        "the server has no free replication slot; drop one of \
+                     `pg_replication_slots`, or raise `max_replication_slots`"
+                            .to_owned(),
+                    )
+                }
                 _ => return Err(session.failed(&error)),
             };
             return Err(problem(code, session.address(), &why));

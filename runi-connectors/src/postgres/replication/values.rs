@@ -1,7 +1,8 @@
 //! Turns changed rows into the binary format of `copy`.
 //!
-//! The log has each value as the text of its type, such as `{1,2}` for an array. The server reads these texts again, and applies the expressions
-//! with which a snapshot reads the table. So a value is the same in both ways, whatever its type.
+//! The log has each value as the text of its type, such as `{1,2}` for an array. The server reads
+//! these texts again, and applies the expressions with which a snapshot reads the table. So a value
+//! is the same in both ways, whatever its type.
 
 use super::pgoutput::{ChangedTuple, push_value};
 use super::published::PublishedTable;
@@ -28,7 +29,8 @@ enum TupleValueSource {
     Converted(usize),
 }
 
-/// `None` if the server does not accept a value, for example because a domain has got a constraint since.
+/// `None` if the server does not accept a value, for example because a domain has got a constraint
+/// since.
 pub(super) fn open(
     session: &PgSession,
     spec: &SourceSpec<'_>,

@@ -13,12 +13,13 @@ use std::time::Duration;
 use url::Url;
 use zeroize::Zeroizing;
 
-/// Names and texts are quoted as in standard SQL, a value that does not fit is an error, and all times are in UTC. A run can last longer
-/// than the limits of the server.
-const SETTINGS: &str = "set names utf8mb4, autocommit = 1, time_zone = '+00:00', sql_safe_updates = 0, sql_big_selects = 1, \
-                        sql_select_limit = 18446744073709551615, wait_timeout = 2000000, net_write_timeout = 600, lock_wait_timeout = 30, \
-                        innodb_lock_wait_timeout = 30, \
-                        sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES,STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'";
+/// Names and texts are quoted as in standard SQL, a value that does not fit is an error, and all
+/// times are in UTC. A run can last longer than the limits of the server.
+const SETTINGS: &str = "set names utf8mb4, autocommit = 1, time_zone = '+00:00', \
+     sql_safe_updates = 0, sql_big_selects = 1, sql_select_limit = 18446744073709551615, \
+     wait_timeout = 2000000, net_write_timeout = 600, lock_wait_timeout = 30, \
+     innodb_lock_wait_timeout = 30, sql_mode = \
+     'ANSI_QUOTES,NO_BACKSLASH_ESCAPES,STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'";
 
 /// Without a higher level, MariaDB compares each row with each other one if a table has no index.
 const OF_MARIADB: &str = "set max_statement_time = 0, join_cache_level = 4";
@@ -43,7 +44,8 @@ impl std::fmt::Debug for MySqlConnection {
     }
 }
 
-/// Waits for a request in a thread of its own, because the caller may already be inside an async runtime.
+/// Waits for a request in a thread of its own, because the caller may already be inside an async
+/// runtime.
 fn wait<T: Send>(request: impl Future<Output = io::Result<T>> + Send) -> io::Result<T> {
     let runtime = runtime()?;
     let result = std::thread::scope(|scope| {
@@ -77,7 +79,8 @@ impl MySqlConnection {
             .map_err(|error| invalid(error.to_string()))?;
 
         let encryption = tls::authorities(&mut url)?.map(|mut authorities| {
-            // The library takes the default, and panics without one. This fails if there is one already.
+            // The library takes the default, and panics without one. This fails if there is one
+            // already.
             let _ = rustls::crypto::ring::default_provider().install_default();
             authorities
                 .retain(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
@@ -121,13 +124,17 @@ impl MySqlConnection {
             Ok((conn, is_mariadb))
         };
         // Whatever the server says, it is not about rows.
-        let (conn, is_mariadb) = wait(within(CONNECT, connect)).map_err(|error| match error.kind() {
-            ErrorKind::PermissionDenied => io::Error::other(format!("{error}; check the user and the password of the connection")),
-            _ if error.to_string().contains("certificate") => {
-                io::Error::other(format!("{error}; name the certificate of its authority in the address: `?sslrootcert=/path/ca.pem`"))
-            }
-            _ => io::Error::other(error.to_string()),
-        })?;
+        let (conn, is_mariadb) =
+            wait(within(CONNECT, connect)).map_err(|error| match error.kind() {
+                ErrorKind::PermissionDenied => io::Error::other(format!(
+                    "{error}; check the user and the password of the connection"
+                )),
+                _ if error.to_string().contains("certificate") => io::Error::other(format!(
+                    "{error}; name the certificate of its authority in the \
+                     address: `?sslrootcert=/path/ca.pem`"
+                )),
+                _ => io::Error::other(error.to_string()),
+            })?;
         Ok(Self {
             conn: Some(conn),
             options,
@@ -146,7 +153,8 @@ impl MySqlConnection {
         wait(async { request.await.map_err(failed) })
     }
 
-    /// Without an answer, nobody knows whether the transaction is committed, and the next run finds out.
+    /// Without an answer, nobody knows whether the transaction is committed, and the next run finds
+    /// out.
     pub(super) fn commit(&mut self) -> io::Result<()> {
         wait(within(ANSWER, self.conn()?.query_drop("commit")))
     }
@@ -156,7 +164,8 @@ impl MySqlConnection {
         wait(async { request.await.map_err(failed) })
     }
 
-    /// It is a prepared statement, because the server would round floats to six digits in the text of a result.
+    /// It is a prepared statement, because the server would round floats to six digits in the text
+    /// of a result.
     pub(super) fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
         let conn = self.conn()?;
         let result = wait(async move {
@@ -187,7 +196,8 @@ impl Drop for MySqlConnection {
         let Some(mut conn) = self.conn.take() else {
             return;
         };
-        // The server would do the same a moment later, when the next run may already ask for the locks.
+        // The server would do the same a moment later, when the next run may already ask for the
+        // locks.
         let end = async move {
             conn.query_drop("rollback; do release_all_locks()").await?;
             conn.disconnect().await
@@ -245,7 +255,8 @@ fn failed(error: Error) -> io::Error {
         // These name a column or a constraint.
         (1048 | 1364 | 1451 | 1452 | 3819 | 4025, _) | (_, "42") => refused(message),
         (1265 | 1366, _) | (_, "01" | "22") => refused(format!(
-            "a value does not fit the type of its column (error {code}); change that type, or cast the value"
+            "a value does not fit the type of its column (error {code}); change that type, or \
+             cast the value"
         )),
         (_, "21" | "23" | "44" | "45") => refused(format!(
             "a constraint or a trigger of the table refuses a row (error {code})"

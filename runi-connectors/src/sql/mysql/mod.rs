@@ -19,7 +19,8 @@ use zeroize::Zeroizing;
 const INSERT_VALUES: usize = 16_384;
 const INSERT_BYTES: usize = 1 << 20;
 
-/// The type of instants. `timestamp` would end in 2038, so a comment says that the times are in UTC.
+/// The type of instants. `timestamp` would end in 2038, so a comment says that the times are in
+/// UTC.
 const INSTANT: &str = "datetime(6) comment 'UTC'";
 
 #[derive(Debug)]
@@ -33,9 +34,15 @@ impl MySql {
     ) -> io::Result<Self> {
         let mut connection = MySqlConnection::open(url, password)?;
         connection.execute(match access {
-            SessionAccess::Read => "set transaction isolation level repeatable read; start transaction read only, with consistent snapshot",
+            SessionAccess::Read => {
+                "set transaction isolation level repeatable read; start \
+                 transaction read only, with consistent snapshot"
+            }
             // After it has got the lock of a table, a load has to see all earlier ones.
-            SessionAccess::Write => "set session transaction isolation level read committed; start transaction",
+            SessionAccess::Write => {
+                "set session transaction isolation level read committed; \
+                 start transaction"
+            }
         })?;
         Ok(Self(connection))
     }
@@ -209,20 +216,23 @@ impl SqlSession for MySql {
             literal(&table.name)
         );
         let query = format!(
-            "select transactions from information_schema.tables left join information_schema.engines using (engine) {about}"
+            "select transactions from information_schema.tables left join \
+             information_schema.engines using (engine) {about}"
         );
         let Some([transactions]) = texts(self, &query)?.pop() else {
             return Ok(None);
         };
 
         let query = format!(
-            "select column_name, data_type, column_type, is_nullable, column_default is not null, extra, collation_name, column_comment \
-             from information_schema.columns {about} order by ordinal_position"
+            "select column_name, data_type, column_type, is_nullable, column_default is not \
+             null, extra, collation_name, column_comment from information_schema.columns {about} \
+             order by ordinal_position"
         );
         let columns = texts(self, &query)?.into_iter().map(column).collect();
 
         let query = format!(
-            "select index_name, column_name from information_schema.statistics {about} and non_unique = 0 order by index_name, seq_in_index"
+            "select index_name, column_name from information_schema.statistics {about} and \
+             non_unique = 0 order by index_name, seq_in_index"
         );
         let indexes: Vec<[String; 2]> = texts(self, &query)?;
         let primary_key = indexes
@@ -231,7 +241,8 @@ impl SqlSession for MySql {
             .map(|[_, name]| name.clone())
             .collect();
 
-        let why = "it is a view, or a table without transactions, so a failed run could not be undone; write to a table with `engine = InnoDB`";
+        let why = "it is a view, or a table without transactions, so a failed run could not be \
+             undone; write to a table with `engine = InnoDB`";
         let mut relation = SqlRelation {
             columns,
             primary_key,
@@ -245,7 +256,8 @@ impl SqlSession for MySql {
     fn cascading_table(&mut self, table: &TableName) -> io::Result<Option<String>> {
         let query = format!(
             "select table_name from information_schema.referential_constraints where \
-             unique_constraint_schema = database() and referenced_table_name = {} and delete_rule not in ('NO ACTION', 'RESTRICT')",
+             unique_constraint_schema = database() and referenced_table_name = {} and \
+             delete_rule not in ('NO ACTION', 'RESTRICT')",
             literal(&table.name)
         );
         Ok(texts(self, &query)?.pop().map(|[name]| name))
@@ -312,7 +324,8 @@ impl SqlSession for MySql {
 
     fn selected(&self, column: &RelationColumn) -> io::Result<String> {
         let name = quote_name(&column.name);
-        // As texts, zero dates and times of more than a day are quarantined like other invalid cells.
+        // As texts, zero dates and times of more than a day are quarantined like other invalid
+        // cells.
         Ok(match column.values {
             ColumnDomain::Instants => format!("concat({name}, 'Z')"),
             _ if column.ty.starts_with("date") || column.ty.starts_with("time") => {
@@ -334,7 +347,8 @@ impl SqlSession for MySql {
         };
         // The first part finds the row in an index.
         format!(
-            "{left} = convert({right} using {charset}) collate {collation} and cast(convert({left} using utf8mb4) as binary) = cast({right} as binary)"
+            "{left} = convert({right} using {charset}) collate {collation} and \
+             cast(convert({left} using utf8mb4) as binary) = cast({right} as binary)"
         )
     }
 

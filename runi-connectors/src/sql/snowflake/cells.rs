@@ -1,5 +1,5 @@
-//! Converts the columns of a result to the texts of their cells. The server chooses the smallest form for each chunk, and does not use
-//! the types that Arrow has for decimals and times.
+//! Converts the columns of a result to the texts of their cells. The server chooses the smallest
+//! form for each chunk, and does not use the types that Arrow has for decimals and times.
 
 use arrow::array::{
     Array, ArrayRef, AsArray, BinaryArray, Int64Array, StringArray, StringBuilder, StructArray,
@@ -11,7 +11,8 @@ use std::fmt::Write as _;
 
 const NANOSECONDS: i64 = 1_000_000_000;
 
-/// `ty` and `scale` are those of the column in Snowflake. `None` if the values do not have a form of this type.
+/// `ty` and `scale` are those of the column in Snowflake. `None` if the values do not have a form
+/// of this type.
 pub(super) fn of(values: &ArrayRef, ty: &str, scale: i64) -> Option<BinaryArray> {
     let texts = match (ty, values.data_type()) {
         (_, DataType::Binary) => return values.as_binary_opt().cloned(),
@@ -41,8 +42,8 @@ fn integers(values: &ArrayRef) -> Option<Int64Array> {
         .cloned()
 }
 
-/// A time is a number of units since 1970 or since midnight. If that could overflow, it has seconds and nanoseconds. `timestamp_tz` also
-/// has its offset, but the numbers are in UTC already.
+/// A time is a number of units since 1970 or since midnight. If that could overflow, it has seconds
+/// and nanoseconds. `timestamp_tz` also has its offset, but the numbers are in UTC already.
 fn times(values: &ArrayRef, ty: &str, scale: i64) -> Option<StringArray> {
     let (first, fractions) = match values.as_struct_opt().map(StructArray::columns) {
         None => (values, None),

@@ -26,7 +26,8 @@ const JSON: &str = "application/json";
 /// Allows results in Arrow.
 const RESULTS: &str = "application/snowflake";
 
-/// How often a statement in progress is checked. The server itself lets most of these requests wait.
+/// How often a statement in progress is checked. The server itself lets most of these requests
+/// wait.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// What the server does with a text.
@@ -102,7 +103,8 @@ impl<'a> SnowflakeRequest<'a> {
         })
     }
 
-    /// Each try has the same `requestId`, by which the server knows that it must not run a statement twice.
+    /// Each try has the same `requestId`, by which the server knows that it must not run a
+    /// statement twice.
     fn send(&self, http: &SnowflakeHttp, token: Option<&str>) -> io::Result<SnowflakeResponse> {
         let body = Zeroizing::new(self.body.map(Value::to_string).unwrap_or_default());
         let start = chrono::Utc::now().timestamp_millis().to_string();
@@ -174,13 +176,15 @@ impl SnowflakeClient {
             statements: AtomicU64::new(0),
         };
 
-        // The server accepts a login to a database that it does not find. All tables would seem to be missing.
+        // The server accepts a login to a database that it does not find. All tables would seem to
+        // be missing.
         if data
             .pointer("/sessionInfo/databaseName")
             .is_some_and(|name| name.as_str().is_none_or(str::is_empty))
         {
             let why = format!(
-                "the database `{}` does not exist, or the role may not use it; check the address of the connection",
+                "the database `{}` does not exist, or the role may not use it; check the address \
+                 of the connection",
                 url.database
             );
             return Err(io::Error::other(why));
@@ -188,7 +192,8 @@ impl SnowflakeClient {
         Ok(client)
     }
 
-    /// Sends a request of the session. If its token has expired, the request is sent again with a new one.
+    /// Sends a request of the session. If its token has expired, the request is sent again with a
+    /// new one.
     fn call(&self, call: &SnowflakeRequest<'_>) -> io::Result<SnowflakeResponse> {
         let used = runi_model::lock(&self.tokens).session.clone();
         let answer = call.send(&self.http, Some(used.as_str()))?;
@@ -225,7 +230,8 @@ impl SnowflakeClient {
         call.send(&self.http, Some(new.as_str()))
     }
 
-    /// Waits until the server has done the task. When `interrupt` is set, the server is told to stop, because a warehouse costs money.
+    /// Waits until the server has done the task. When `interrupt` is set, the server is told to
+    /// stop, because a warehouse costs money.
     pub(super) fn ask(
         &self,
         sql: &str,
@@ -328,7 +334,8 @@ impl SnowflakeClient {
 }
 
 impl Drop for SnowflakeClient {
-    /// The end of the session removes its temporary tables, and undoes a transaction that has failed.
+    /// The end of the session removes its temporary tables, and undoes a transaction that has
+    /// failed.
     fn drop(&mut self) {
         self.tell("/session", &[("delete", "true")], &json!({}));
     }
@@ -376,7 +383,8 @@ impl SnowflakeResponse {
                 format!("{message}; grant it to the role of the connection"),
             ),
             ("000606", _) => io::Error::other(
-                "the session has no warehouse that its role may use; name one in the address: `?warehouse=NAME`",
+                "the session has no warehouse that its role may use; name one in the address: \
+                 `?warehouse=NAME`",
             ),
             // The session has ended, or a statement was stopped.
             _ if code.starts_with("390") || state.starts_with("57") => {
@@ -385,14 +393,16 @@ impl SnowflakeResponse {
             // The compiler sees no rows.
             _ if state.starts_with("42") || state.starts_with("02") => refused(message),
             (_, "22") if code.starts_with('1') => refused(format!(
-                "a value does not fit the type of its column (error {code}{history}); change that type, or cast the value"
+                "a value does not fit the type of its column (error {code}{history}); change \
+                 that type, or cast the value"
             )),
             _ => io::Error::other(format!("Snowflake reports the error {code}{history}")),
         })
     }
 }
 
-/// Doubles each backslash in a text literal. Unlike in standard SQL, it would start an escape, and could end the literal.
+/// Doubles each backslash in a text literal. Unlike in standard SQL, it would start an escape, and
+/// could end the literal.
 fn with_plain_backslashes(sql: &str) -> String {
     let (mut plain, mut quote) = (String::with_capacity(sql.len()), None);
     for c in sql.chars() {

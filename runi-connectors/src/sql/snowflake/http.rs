@@ -163,7 +163,8 @@ fn unavailable(host: &str, reason: &str) -> AttemptError<io::Error> {
 
 fn rejected(host: &str, status: StatusCode) -> io::Error {
     io::Error::other(format!(
-        "`{host}` answers {status}; check the account in the address, and that its network policy allows this machine"
+        "`{host}` answers {status}; check the account in the address, and that its network \
+         policy allows this machine"
     ))
 }
 

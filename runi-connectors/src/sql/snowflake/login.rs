@@ -28,7 +28,8 @@ pub(super) fn body(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io
         .or_else(|| std::env::var(VARIABLE).ok());
     let missing = || {
         invalid(&format!(
-            "the connection has no secret; add `password = \"secret://…\"` to it, or set `{VARIABLE}`"
+            "the connection has no secret; add `password = \"secret://…\"` to it, or set \
+             `{VARIABLE}`"
         ))
     };
     let secret = Zeroizing::new(secret.ok_or_else(missing)?);
@@ -51,7 +52,8 @@ pub(super) fn body(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io
     };
 
     Ok(json!({"data": {
-        // The server sends Arrow only to the drivers that it knows, and it shortens the floats in JSON.
+        // The server sends Arrow only to the drivers that it knows, and it shortens the floats in
+        // JSON.
         "CLIENT_APP_ID": "Go",
         "CLIENT_APP_VERSION": "1.17.0",
         "CLIENT_ENVIRONMENT": {"APPLICATION": "Runi", "OS": std::env::consts::OS},
@@ -83,16 +85,19 @@ pub(super) fn body(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io
     }}))
 }
 
-/// The JWT for [key-pair authentication](https://docs.snowflake.com/en/developer-guide/sql-api/authenticating).
+/// The JWT for [key-pair
+/// authentication](https://docs.snowflake.com/en/developer-guide/sql-api/authenticating).
 fn signed_token(url: &SnowflakeUrl, pem: &str) -> io::Result<String> {
     if pem.contains("ENCRYPTED") {
         return Err(invalid(
-            "the private key has a passphrase; store the output of `openssl pkey -in rsa_key.p8` as the secret",
+            "the private key has a passphrase; store the output of `openssl pkey -in rsa_key.p8` \
+             as the secret",
         ));
     }
     let unusable = || {
         invalid(
-            "the secret is not a private RSA key of 2048 to 4096 bits in PEM; create one with `openssl genrsa 2048`",
+            "the secret is not a private RSA key of 2048 to 4096 bits in PEM; create one with \
+             `openssl genrsa 2048`",
         )
     };
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| unusable())?;

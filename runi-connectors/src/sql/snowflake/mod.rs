@@ -1,10 +1,12 @@
 //! Databases of Snowflake.
 //!
-//! The server does not notice when a client is killed, so an open transaction would keep its locks for hours. And even `create temporary table`
-//! would commit it. So a session only lets the server compile its changes, and sends all of them as one request to commit them.
+//! The server does not notice when a client is killed, so an open transaction would keep its locks
+//! for hours. And even `create temporary table` would commit it. So a session only lets the server
+//! compile its changes, and sends all of them as one request to commit them.
 //!
-//! Until then it has no lock. Instead, each table has a version in [`VERSIONS`], and the transaction fails unless it is still the one that
-//! the session has seen before it read anything else.
+//! Until then it has no lock. Instead, each table has a version in [`VERSIONS`], and the
+//! transaction fails unless it is still the one that the session has seen before it read anything
+//! else.
 
 mod cells;
 mod client;
@@ -56,8 +58,9 @@ struct HeldVersion {
 }
 
 impl HeldVersion {
-    /// The statement that waits for other loads of the schema, and then counts this one or fails. No key is enforced, so two sessions may
-    /// both have added the row. The later one can have a lower version.
+    /// The statement that waits for other loads of the schema, and then counts this one or fails.
+    /// No key is enforced, so two sessions may both have added the row. The later one can have a
+    /// lower version.
     fn guard(&self) -> String {
         let Self {
             versions,
@@ -92,7 +95,8 @@ impl SnowflakeSession {
         let is_exact = |column: &Value| ["text", "fixed"].contains(&text(column, "type"));
         if !result::is_arrow(result) && !result::items(result, "rowtype").iter().all(is_exact) {
             return Err(io::Error::other(
-                "the server has sent rows as JSON instead of Arrow, and JSON would not keep all values",
+                "the server has sent rows as JSON instead of Arrow, and JSON would not keep all \
+                 values",
             ));
         }
         result::each_row(&self.client.http, result, each)
@@ -191,7 +195,8 @@ impl SqlSession for SnowflakeSession {
                         "another run has loaded the table in the meantime; {LATER}"
                     )));
                 }
-                // The rows have passed all checks, so the cause is not theirs, and they must not be given up.
+                // The rows have passed all checks, so the cause is not theirs, and they must not be
+                // given up.
                 return answer
                     .data()
                     .map(drop)
@@ -206,7 +211,10 @@ impl SqlSession for SnowflakeSession {
         let (versions, target) = (self.name(&own), literal(&address.target()));
         if self.describe(&own)?.is_none() {
             self.create_schema(&own)?;
-            self.define(&format!("create table if not exists {versions} (target varchar not null, version bigint not null)"))?;
+            self.define(&format!(
+                "create table if not exists {versions} (target varchar not \
+                 null, version bigint not null)"
+            ))?;
         }
 
         // It is needed each time, because `create schema` makes the new one the current one.
@@ -222,7 +230,10 @@ impl SqlSession for SnowflakeSession {
             &format!("select max(version) from {versions} where {row}"),
         )?;
         if version.is_none() {
-            self.define(&format!("insert into {versions} select {target}, 0 where not exists (select 1 from {versions} where {row})"))?;
+            self.define(&format!(
+                "insert into {versions} select {target}, 0 where not exists \
+                 (select 1 from {versions} where {row})"
+            ))?;
             version = number(
                 self,
                 &format!("select max(version) from {versions} where {row}"),
@@ -289,7 +300,8 @@ impl SqlSession for SnowflakeSession {
         };
         if sent > 0 {
             run(format!(
-                "copy into {lines} from @%{lines} file_format = (type = json compression = gzip) on_error = abort_statement purge = true"
+                "copy into {lines} from @%{lines} file_format = (type = json compression = gzip) \
+                 on_error = abort_statement purge = true"
             ))?;
         }
 
@@ -322,7 +334,8 @@ impl SqlSession for SnowflakeSession {
     fn tables(&mut self) -> io::Result<Vec<TableName>> {
         let found = texts(
             self,
-            "select table_schema, table_name from information_schema.tables where table_schema <> 'INFORMATION_SCHEMA'",
+            "select table_schema, table_name from information_schema.tables where table_schema \
+             <> 'INFORMATION_SCHEMA'",
         )?;
         // A scenario cannot name the others.
         let found = found.into_iter().filter(|names: &[String; 2]| {

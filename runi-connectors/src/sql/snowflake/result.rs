@@ -1,5 +1,5 @@
-//! Reads the rows of a result. The first ones are in the answer, and the others in chunks that lie in a store. Queries have theirs in Arrow,
-//! and other statements in JSON.
+//! Reads the rows of a result. The first ones are in the answer, and the others in chunks that lie
+//! in a store. Queries have theirs in Arrow, and other statements in JSON.
 
 use super::cells;
 use super::client::text;
@@ -112,7 +112,8 @@ pub(super) fn each_row(
     }
 }
 
-/// The address is signed, so the store needs only the key of the chunk, and never the token of the session.
+/// The address is signed, so the store needs only the key of the chunk, and never the token of the
+/// session.
 fn download(http: &SnowflakeHttp, result: &Value, chunk: &Value) -> io::Result<Vec<u8>> {
     let url = http.address(text(chunk, "url"))?;
     let headers = result
@@ -198,7 +199,8 @@ fn of_arrow(bytes: Vec<u8>, columns: &[Value], each: &mut RowCallback<'_>) -> io
     Ok(rows)
 }
 
-/// Reads a stream of Arrow. The usual reader would refuse a missing timestamp whose parts claim that they are never null.
+/// Reads a stream of Arrow. The usual reader would refuse a missing timestamp whose parts claim
+/// that they are never null.
 fn batches(stream: &Buffer) -> Option<Vec<RecordBatch>> {
     let (mut at, mut schema, mut batches) = (0, None, Vec::new());
     while at < stream.len() {

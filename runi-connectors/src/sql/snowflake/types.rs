@@ -1,4 +1,5 @@
-//! The types of columns. New ones are those that `runi contract export --dialect snowflake` writes, under the names that the server reports.
+//! The types of columns. New ones are those that `runi contract export --dialect snowflake` writes,
+//! under the names that the server reports.
 
 use crate::sql::session::{ColumnDomain, LOAD, RelationColumn, StagedColumn};
 use runi_model::types::{DataType, TimeUnit};
@@ -85,7 +86,8 @@ pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> Relati
     }
 }
 
-/// The type of a column among the staged rows. An `insert` does not convert between all kinds of timestamps, so it has that of its target.
+/// The type of a column among the staged rows. An `insert` does not convert between all kinds of
+/// timestamps, so it has that of its target.
 fn staged(column: &StagedColumn<'_>) -> String {
     let own = of(column.ty);
     let kind = |ty: &str| {

@@ -1,6 +1,8 @@
-//! Sends staged rows to the stage of a temporary table, as lines of JSON in which each value is a text.
+//! Sends staged rows to the stage of a temporary table, as lines of JSON in which each value is a
+//! text.
 //!
-//! `put` only tells where a file has to go. The client encrypts it, and sends it to the store of the cloud in which the account is.
+//! `put` only tells where a file has to go. The client encrypts it, and sends it to the store of
+//! the cloud in which the account is.
 
 use super::client::{SnowflakeClient, StatementMode, text};
 use super::http::{RequestKind, SnowflakeHttp, invalid_answer};
@@ -22,12 +24,14 @@ use std::io::{self, Write};
 use ureq::http::Request;
 use zeroize::Zeroizing;
 
-/// The size of a file before it is compressed. A warehouse loads several files at a time, and each one is in memory here.
+/// The size of a file before it is compressed. A warehouse loads several files at a time, and each
+/// one is in memory here.
 const FILE_BYTES: usize = 32 << 20;
 
 const BLOCK: usize = 16;
 
-/// Uploads the rows for `table`, and returns their number. The key of each value is `c` and the index of its column.
+/// Uploads the rows for `table`, and returns their number. The key of each value is `c` and the
+/// index of its column.
 pub(super) fn rows(
     client: &SnowflakeClient,
     table: &str,
@@ -41,7 +45,8 @@ pub(super) fn rows(
         lines.clear();
         let name = format!("rows_{count}.json.gz");
         let sql = format!(
-            "put 'file:///runi/{name}' @%{table} auto_compress = false source_compression = gzip overwrite = true"
+            "put 'file:///runi/{name}' @%{table} auto_compress = false source_compression = gzip \
+             overwrite = true"
         );
         send(
             &client.http,

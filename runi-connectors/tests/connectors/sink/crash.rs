@@ -25,7 +25,8 @@ fn location(format: &str) -> DataLocation {
 fn child(test: &str, root: &Path, format: &str) -> Command {
     let exe = std::env::current_exe().unwrap();
     let mut command = Command::new("sh");
-    // The limit counts in blocks of 512 bytes (dash) or 1024 (bash); the signal must be ignored for the write to fail.
+    // The limit counts in blocks of 512 bytes (dash) or 1024 (bash); the signal must be ignored for
+    // the write to fail.
     let limit = if test == "sink::crash::child_fills_the_disk" {
         "trap '' XFSZ; ulimit -f 600; "
     } else {

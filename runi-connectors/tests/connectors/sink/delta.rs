@@ -373,7 +373,8 @@ fn a_table_has_a_recent_checkpoint_and_loses_the_old_ones_that_it_has_not_asked_
         ids(&read(&root.path().join("t"))),
         (0..120).collect::<Vec<_>>()
     );
-    // Without the first entry and the earlier checkpoints, this one is the only way to the versions from 29 on.
+    // Without the first entry and the earlier checkpoints, this one is the only way to the versions
+    // from 29 on.
     std::fs::remove_file(root.path().join("t/_delta_log/00000000000000000000.json")).unwrap();
     for id in 120..130 {
         write(&appending(root.path(), &location), &[rows(id, id + 1)]);

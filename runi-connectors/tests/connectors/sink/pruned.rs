@@ -1,4 +1,5 @@
-//! A filter reads only the files of a Delta table that may have its rows, and the result stays the same.
+//! A filter reads only the files of a Delta table that may have its rows, and the result stays the
+//! same.
 
 use super::support::{delta, spec, write};
 use crate::source::contract;
@@ -85,7 +86,8 @@ fn batch(rows: &[Row]) -> RecordBatch {
     RecordBatch::try_new(Arc::new(Schema::new(fields.collect::<Vec<_>>())), columns).unwrap()
 }
 
-/// Few values, so that constants often meet the bounds of a file. Some have more digits than a float or a bound can have.
+/// Few values, so that constants often meet the bounds of a file. Some have more digits than a
+/// float or a bound can have.
 fn row() -> impl Strategy<Value = Row> {
     let number = prop_oneof![
         -3..4_i64,
@@ -258,7 +260,8 @@ fn each_type_leaves_out_files() {
         });
         let expected = match column.data_type() {
             DataType::Float64 => [3, 3, 3, 3, 3],
-            // The log may have less than the greatest value, and for decimals more than the lowest one.
+            // The log may have less than the greatest value, and for decimals more than the lowest
+            // one.
             DataType::Decimal128(..) => [1, 2, 2, 2, 2],
             DataType::Timestamp(..) | DataType::Utf8 => [1, 1, 2, 2, 2],
             _ => [1, 1, 2, 1, 2],

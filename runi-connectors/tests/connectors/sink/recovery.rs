@@ -1,5 +1,5 @@
-//! Kills runs while they publish, and checks that all outputs come from the same run after the recovery. The test binary runs itself as the
-//! child process.
+//! Kills runs while they publish, and checks that all outputs come from the same run after the
+//! recovery. The test binary runs itself as the child process.
 
 use crate::sink::support::{
     arrow, csv, delta, json, leftovers, open, opened, parquet, publish, rows, schema, spec, sweep,
@@ -549,7 +549,8 @@ fn the_journal_of_a_logged_run_changes_nothing() {
     let journal = journal(root.path());
     let text = std::fs::read(&journal).unwrap();
     sweep(root.path());
-    // The run log is written, but the journal is still there. Then somebody moves an output and changes another one.
+    // The run log is written, but the journal is still there. Then somebody moves an output and
+    // changes another one.
     std::fs::write(&journal, text).unwrap();
     std::fs::rename(
         root.path().join("out/b.parquet"),
@@ -640,7 +641,8 @@ fn a_moved_workspace_completes_its_publish() {
         let home = tempdir().unwrap();
         let (root, moved) = (died_with(step, Some(&outside)), home.path().join("moved"));
         std::fs::rename(root.path(), &moved).unwrap();
-        // Another workspace cannot know whether the first one still exists, perhaps on another machine.
+        // Another workspace cannot know whether the first one still exists, perhaps on another
+        // machine.
         let other = tempdir().unwrap();
         drop(opened(other.path(), &csv(outside.to_str().unwrap())).unwrap());
         assert_eq!(sweep(&moved).publishes, completed(), "step {step}");

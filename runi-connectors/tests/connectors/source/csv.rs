@@ -1,4 +1,5 @@
-//! Compares the CSV reader with the `csv` crate, and checks types, malformed records, checkpoints and drift.
+//! Compares the CSV reader with the `csv` crate, and checks types, malformed records, checkpoints
+//! and drift.
 
 use super::{contract, csv_at, field, read, required, some, tiny, try_read};
 use proptest::prelude::*;
@@ -56,7 +57,8 @@ proptest! {
         prop_assert_eq!(&raw, &theirs);
     }
 
-    /// For any bytes, nothing panics, each record is either a row or malformed, and the size of the pieces does not change the result.
+    /// For any bytes, nothing panics, each record is either a row or malformed, and the size of the
+    /// pieces does not change the result.
     #[test]
     fn any_bytes_are_accounted_for(text in prop::collection::vec(prop_oneof![
         Just(b'"'), Just(b','), Just(b'\n'), Just(b'\r'), Just(b'a'), Just(0xFF_u8), Just(0_u8)], 0..120), chunk_bytes in 1_usize..30) {
@@ -70,7 +72,8 @@ proptest! {
     }
 }
 
-/// A line with an unclosed quote, or with text after a closing quote. The next quote cannot close the first one, because text follows it.
+/// A line with an unclosed quote, or with text after a closing quote. The next quote cannot close
+/// the first one, because text follows it.
 fn malformed_line() -> impl Strategy<Value = String> {
     prop_oneof![
         "[0-9]{1,3},\"[a-z]{1,5}",

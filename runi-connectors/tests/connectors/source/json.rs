@@ -29,7 +29,8 @@ fn text_of(value: &Value) -> Option<String> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// Every value is a text. Values of any other JSON type than that of the field are failures otherwise.
+    /// Every value is a text. Values of any other JSON type than that of the field are failures
+    /// otherwise.
     #[test]
     fn values_match_serde_json(
         rows in prop::collection::vec((value(), value(), value(), value()), 1..12), chunk_bytes in 1_usize..60) {

@@ -1,8 +1,10 @@
 //! Decides whether one regular expression matches strings that another one does not.
 //!
-//! Both patterns are converted to NFAs (`nfa`) and explored in parallel by subset construction, shortest strings first. A string that
-//! only one of them accepts is a witness of the difference. If all reachable pairs of state sets were visited without a witness, the
-//! patterns are equivalent in that direction. The search is limited; beyond the limit the result is "unknown", never a guess.
+//! Both patterns are converted to NFAs (`nfa`) and explored in parallel by subset construction,
+//! shortest strings first. A string that only one of them accepts is a witness of the difference.
+//! If all reachable pairs of state sets were visited without a witness, the patterns are equivalent
+//! in that direction. The search is limited; beyond the limit the result is "unknown", never a
+//! guess.
 
 mod nfa;
 
@@ -18,7 +20,8 @@ const MAX_STEPS: usize = 1_000_000;
 /// Matches every string. Stands in for the pattern of a field without one.
 pub(super) const ANYTHING: &str = "(?s:.*)";
 
-/// Example strings that show how two patterns differ. Both are `None` if the patterns are equivalent.
+/// Example strings that show how two patterns differ. Both are `None` if the patterns are
+/// equivalent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct PatternDifference {
     /// A shortest string that only the old pattern matches.
@@ -27,7 +30,8 @@ pub(super) struct PatternDifference {
     pub(super) only_new: Option<String>,
 }
 
-/// Compares the strings that two patterns match in full, as `@matches` does. `None` if that cannot be decided.
+/// Compares the strings that two patterns match in full, as `@matches` does. `None` if that cannot
+/// be decided.
 pub(super) fn compare(old: &str, new: &str) -> Option<PatternDifference> {
     let (old, new) = (Nfa::new(old)?, Nfa::new(new)?);
     PairSearch {
@@ -82,7 +86,8 @@ impl<'n> StateSets<'n> {
 
         set.sort_unstable();
         let set: Box<[StateId]> = set.into();
-        // At the start, a set may accept the empty string although the same states do not accept it later. So it gets its own index.
+        // At the start, a set may accept the empty string although the same states do not accept it
+        // later. So it gets its own index.
         if let Some(known) = self.known.get(&set).filter(|_| !at_start) {
             return *known;
         }
@@ -208,8 +213,8 @@ impl PairSearch<'_> {
         Some(found)
     }
 
-    /// Splits the alphabet into ranges whose characters have the same transitions in both sets. Of several ranges with equal transitions,
-    /// only the first one is returned.
+    /// Splits the alphabet into ranges whose characters have the same transitions in both sets. Of
+    /// several ranges with equal transitions, only the first one is returned.
     fn alphabet_ranges(&mut self, sets: [usize; 2]) -> Vec<(u32, u32)> {
         let mut cuts = Vec::new();
         for (side, set) in self.sides.iter().zip(sets) {

@@ -1,8 +1,8 @@
 //! Converts a parsed pattern from `regex-syntax` to an NFA over characters.
 //!
-//! `@matches` searches for `^(?:pattern)$`, so the NFA is: any characters, the anchored pattern, any characters. Only the anchors for the
-//! start and the end of the string are supported. Other assertions (`\b`, `(?m:^)`) depend on adjacent characters, which an NFA state
-//! does not know.
+//! `@matches` searches for `^(?:pattern)$`, so the NFA is: any characters, the anchored pattern,
+//! any characters. Only the anchors for the start and the end of the string are supported. Other
+//! assertions (`\b`, `(?m:^)`) depend on adjacent characters, which an NFA state does not know.
 //!
 //! See the [construction by Thompson (1968)](https://doi.org/10.1145/363347.363387).
 
@@ -119,7 +119,8 @@ impl Nfa {
                         self.split(again, body);
                         again
                     }
-                    // Each optional repetition can jump straight to the end, which keeps state sets small.
+                    // Each optional repetition can jump straight to the end, which keeps state sets
+                    // small.
                     Some(max) => {
                         let optional = max.saturating_sub(min);
                         (0..optional).try_fold(next, |rest, _| {

@@ -15,7 +15,8 @@ Step: Trim(column: column<string>)
   @do $column = trim($column)
 "#;
 
-/// The new version: both sinks have another path, and the step has another action. Adds these tags to the scenario and to the step.
+/// The new version: both sinks have another path, and the step has another action. Adds these tags
+/// to the scenario and to the step.
 fn after(scenario_tags: &str, step_tags: &str) -> String {
     let changed = BEFORE
         .replace("out/a.csv", "out/c.csv")

@@ -1,4 +1,5 @@
-//! Tests of changes that the changed scenario does not show by itself, and of errors in the new version.
+//! Tests of changes that the changed scenario does not show by itself, and of errors in the new
+//! version.
 
 use super::support::{CONTRACTS, diff, fixture};
 use runi_diff::{FindingDecision, WorkspaceDiff};
@@ -413,7 +414,8 @@ fn a_new_field_can_be_the_target_of_a_guarded_step() {
     assert_eq!((found("    @when id = '1'\n"), found("")), (1, 0));
 }
 
-/// What is found when two columns of the step `Netted` change places, and another step reads it with this `select`.
+/// What is found when two columns of the step `Netted` change places, and another step reads it
+/// with this `select`.
 fn found_for_swapped_columns(select: &str) -> Vec<String> {
     let feature = |columns: &str| {
         format!(

@@ -1,4 +1,5 @@
-//! Tests of contract comparisons: each rule with its files in `fixtures/rules`, and conditions in SQL.
+//! Tests of contract comparisons: each rule with its files in `fixtures/rules`, and conditions in
+//! SQL.
 
 use crate::support::{engine, repository_path};
 use runi_diff::ItemChange;

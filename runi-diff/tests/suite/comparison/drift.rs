@@ -1,4 +1,5 @@
-//! Tests of `P001` to `P003`: sinks that no longer match an unchanged contract, or the contracts of their consumers.
+//! Tests of `P001` to `P003`: sinks that no longer match an unchanged contract, or the contracts of
+//! their consumers.
 
 use super::support::{CONTRACTS, diff, fixture};
 use runi_diff::{DiffFinding, FindingDecision, WorkspaceDiff};

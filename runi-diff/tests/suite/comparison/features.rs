@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 /// The first letters of rules about features.
 const LETTERS: &str = "WIVMR";
 
-/// Rules whose fixtures unavoidably violate other rules too. For example, an interface changes together with its body.
+/// Rules whose fixtures unavoidably violate other rules too. For example, an interface changes
+/// together with its body.
 const ALSO_VIOLATED: &[(&str, &[&str])] = &[
     ("I011", &["W006"]),
     ("I012", &["W006"]),

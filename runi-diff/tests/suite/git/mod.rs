@@ -1,4 +1,5 @@
-//! Tests of `runi_diff::git` with all kinds of repositories, including malicious ones. Many results are compared with those of `git`.
+//! Tests of `runi_diff::git` with all kinds of repositories, including malicious ones. Many results
+//! are compared with those of `git`.
 
 mod changed_files;
 mod discover;

@@ -43,7 +43,8 @@ fn edit_files(repo: &TestRepository, random: &mut Random) {
     }
 }
 
-/// A repository with random branches and merges, and the ids of its commits in the order of their creation.
+/// A repository with random branches and merges, and the ids of its commits in the order of their
+/// creation.
 pub(crate) fn random_history(seed: u64, commits: usize) -> (TestRepository, Vec<String>) {
     let mut random = Random::new(seed);
     let repo = TestRepository::with_files(&[]);

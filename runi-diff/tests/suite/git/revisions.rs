@@ -150,7 +150,8 @@ fn a_tag_cannot_pass_for_a_branch() {
 fn a_prefix_of_two_commits_is_ambiguous() {
     let repo = TestRepository::with_files(&[]);
     let mut seen = std::collections::BTreeMap::new();
-    // Create commits until two of them have the same first four digits, which is the shortest prefix that git accepts.
+    // Create commits until two of them have the same first four digits, which is the shortest
+    // prefix that git accepts.
     let tree = repo.git(&["rev-parse", "HEAD^{tree}"]);
     for i in 0.. {
         let id = repo.git(&["commit-tree", &tree, "-m", &i.to_string()]);

@@ -1,4 +1,5 @@
-//! Repositories for tests, created by the `git` command with a fixed identity, fixed times and no user configuration.
+//! Repositories for tests, created by the `git` command with a fixed identity, fixed times and no
+//! user configuration.
 
 use runi_diff::git::{ChangedFile, GitError, GitRepository, GitSide};
 use runi_lang::workspace::WorkspaceManifest;
@@ -145,7 +146,8 @@ impl TestRepository {
         self.git(&["rev-parse", "HEAD"])
     }
 
-    /// Merges another branch into this one, and keeps this one's files. Returns the id of the merge commit.
+    /// Merges another branch into this one, and keeps this one's files. Returns the id of the merge
+    /// commit.
     pub(crate) fn merge(&self, other: &str) -> String {
         self.clock.set(self.clock.get() + 60);
         self.git(&[

@@ -1,4 +1,5 @@
-//! Tests of commits as file trees: they behave like the working copy, and malicious ones are rejected.
+//! Tests of commits as file trees: they behave like the working copy, and malicious ones are
+//! rejected.
 
 use crate::git::test_repository::{TestRepository, changed, commit_side, scope};
 use crate::support::{contract, copy, engine, repository_path};
@@ -123,7 +124,8 @@ fn a_tree_returns_the_same_metadata_as_the_disk() {
     assert!(tree.disk_root().is_none() && tree.is_partial());
 }
 
-/// A repository with these entries in `contracts/`: mode, name and content. Git itself would not create some of them.
+/// A repository with these entries in `contracts/`: mode, name and content. Git itself would not
+/// create some of them.
 fn with_raw_entries(entries: &[(&str, &[u8], &[u8])]) -> TestRepository {
     let repo = TestRepository::with_files(&[]);
     let mut raw = Vec::new();

@@ -1,4 +1,5 @@
-//! Tests of how the workspaces of a repository are found, in commits, the index and the working copy.
+//! Tests of how the workspaces of a repository are found, in commits, the index and the working
+//! copy.
 
 use crate::git::test_repository::{TestRepository, commit_side};
 use runi_diff::git::{GitRepository, GitSide, GitTree};

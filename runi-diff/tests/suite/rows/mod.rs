@@ -1,6 +1,7 @@
 //! Runs both versions of a workspace on the same rows, and compares the results with the verdict.
 //!
-//! The engine is the oracle: if a scenario gives other rows, or quarantines others, then the comparison must say so.
+//! The engine is the oracle: if a scenario gives other rows, or quarantines others, then the
+//! comparison must say so.
 
 mod outputs;
 mod workspace;
@@ -123,7 +124,8 @@ proptest! {
     }
 }
 
-/// The number of cases. Each one compiles and runs two workspaces, so there are few, unless `PROPTEST_CASES` asks for more.
+/// The number of cases. Each one compiles and runs two workspaces, so there are few, unless
+/// `PROPTEST_CASES` asks for more.
 fn cases(few: u32) -> u32 {
     std::env::var("PROPTEST_CASES")
         .ok()

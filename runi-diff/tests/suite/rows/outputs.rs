@@ -52,7 +52,8 @@ impl Output {
     }
 }
 
-/// Runs all scenarios in an environment. The error is the first problem of a version that does not compile.
+/// Runs all scenarios in an environment. The error is the first problem of a version that does not
+/// compile.
 pub(crate) fn run(root: &Path, environment: &str) -> Result<BTreeMap<String, Outputs>, String> {
     let mut workspace = Workspace::open(root, Some(environment)).unwrap();
     let report = workspace.check(engine).unwrap();
@@ -164,7 +165,8 @@ fn rows(text: &str, columns: &[String], location: &DataLocation) -> Vec<BTreeMap
         .collect()
 }
 
-/// Describes how the results of a scenario differ. `None` if they are the same, or if only new outputs were added.
+/// Describes how the results of a scenario differ. `None` if they are the same, or if only new
+/// outputs were added.
 pub(crate) fn difference(old: &Outputs, new: &Outputs) -> Option<String> {
     match (old, new) {
         (None, None) => None,

@@ -13,7 +13,8 @@ const fn slot(name: &'static str, texts: &'static [&'static str]) -> Slot {
     Slot { name, texts }
 }
 
-/// Each text is written so that most combinations compile. Some are equivalent, and others only look so.
+/// Each text is written so that most combinations compile. Some are equivalent, and others only
+/// look so.
 #[rustfmt::skip]
 const SLOTS: &[Slot] = &[
     // Runi.toml
@@ -309,8 +310,8 @@ pub(crate) fn versions() -> impl Strategy<Value = [Choices; 2]> {
     })
 }
 
-/// Whether `dev` replaces arguments in one of the versions. A comparison looks for connected scenarios only in `dev`, so other environments must
-/// have the same connections.
+/// Whether `dev` replaces arguments in one of the versions. A comparison looks for connected
+/// scenarios only in `dev`, so other environments must have the same connections.
 pub(crate) fn binds_dev(versions: &[Choices; 2]) -> bool {
     let dev = SLOTS.iter().position(|slot| slot.name == "dev").unwrap();
     versions.iter().any(|choices| choices[dev] != 0)

@@ -7,10 +7,11 @@ use runi_model::types::DataType;
 use runi_sql::resolved::{AggregateCall, OverClause, Scalar, SortKey};
 
 /// Runi uses them as they are, for values that are not lists or structs.
-const PLAIN: &str = "abs acos ascii asin atan atan2 btrim cbrt character_length chr concat concat_ws contains cos current_date degrees \
-    ends_with exp greatest initcap isnan least left levenshtein ln log log10 log2 lower lpad ltrim make_date md5 octet_length pi power radians \
-    regexp_count regexp_like repeat replace reverse right rpad rtrim signum sin split_part sqrt starts_with strpos substr tan to_char to_date \
-    to_hex translate upper";
+const PLAIN: &str = "abs acos ascii asin atan atan2 btrim cbrt character_length chr concat \
+     concat_ws contains cos current_date degrees ends_with exp greatest initcap isnan least left \
+     levenshtein ln log log10 log2 lower lpad ltrim make_date md5 octet_length pi power radians \
+     regexp_count regexp_like repeat replace reverse right rpad rtrim signum sin split_part sqrt \
+     starts_with strpos substr tan to_char to_date to_hex translate upper";
 
 pub(super) fn direction(key: &SortKey) -> &'static str {
     match (key.ascending, key.nulls_first) {

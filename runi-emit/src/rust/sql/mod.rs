@@ -1,4 +1,5 @@
-//! Writes typed expressions as SQL for DataFusion with the corrections of `template/support/sql.rs`. Everything that is not listed is rejected.
+//! Writes typed expressions as SQL for DataFusion with the corrections of
+//! `template/support/sql.rs`. Everything that is not listed is rejected.
 //!
 //! Each result can be an operand: operators come with their parentheses.
 
@@ -213,7 +214,8 @@ impl DataFusionScope<'_> {
         Ok(format!("{prefix}{}", typed(&sql, to)?))
     }
 
-    /// A value that is compared with others. DataFusion has no consistent order for lists and structs.
+    /// A value that is compared with others. DataFusion has no consistent order for lists and
+    /// structs.
     fn compared(&self, scalar: &Scalar) -> EmitResult<String> {
         if is_nested(&scalar.ty) {
             Err(Unsupported::new("a comparison of lists or structs"))

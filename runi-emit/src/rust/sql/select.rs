@@ -1,4 +1,5 @@
-//! Writes `select`s. Operators share one `select` as long as they come in the order in which SQL applies its clauses.
+//! Writes `select`s. Operators share one `select` as long as they come in the order in which SQL
+//! applies its clauses.
 
 use super::functions::direction;
 use super::{DataFusionScope, name, parts, typed};
@@ -51,13 +52,15 @@ impl DataFusionSelect {
     }
 }
 
-/// The `select` whose columns have these names. `views` has the name of each view in the `select`, and in the crate.
+/// The `select` whose columns have these names. `views` has the name of each view in the `select`,
+/// and in the crate.
 pub(crate) fn query(
     relation: &Relation,
     names: &[String],
     views: &[(String, String)],
 ) -> EmitResult<String> {
-    // In a sub-query, DataFusion would take the alias of an outer table for a column with the same name.
+    // In a sub-query, DataFusion would take the alias of an outer table for a column with the same
+    // name.
     let columns = inputs(relation)
         .into_iter()
         .flat_map(|input| &input.columns)
@@ -123,7 +126,8 @@ fn inputs(relation: &Relation) -> Vec<&Relation> {
         .collect()
 }
 
-/// DataFusion believes that such a column is still constant after an outer join has added nulls, and does not sort by it.
+/// DataFusion believes that such a column is still constant after an outer join has added nulls,
+/// and does not sort by it.
 fn has_constant(relation: &Relation) -> bool {
     let is_literal = |value: &Scalar| matches!(value.kind, ScalarKind::Literal(_));
     inputs(relation).iter().any(|input| match &input.kind {
@@ -484,7 +488,8 @@ impl DataFusionScope<'_> {
             || matches!(kind, JoinKind::Right | JoinKind::Full) && has_constant(left)
         {
             return Err(Unsupported::new(
-                "an outer join with a sub-query that has a constant column; make it a step of its own",
+                "an outer join with a sub-query that has a constant column; make it a step of \
+                 its own",
             ));
         }
 

@@ -1,8 +1,9 @@
 //! Steps that another process computes, so that they have limits of their own.
 //!
-//! That process is a function from rows to rows. The run still reads all sources, counts all rows and writes all outputs, so the process
-//! needs no data, no network and no secret. Each connection begins with a [`SliceTask`](wire::SliceTask), and the process forgets it at its end.
-//! See `docs/adr/0049-a-step-in-a-slice-is-a-function.md`.
+//! That process is a function from rows to rows. The run still reads all sources, counts all rows
+//! and writes all outputs, so the process needs no data, no network and no secret. Each connection
+//! begins with a [`SliceTask`](wire::SliceTask), and the process forgets it at its end. See
+//! `docs/adr/0049-a-step-in-a-slice-is-a-function.md`.
 
 mod query;
 mod rows;
@@ -33,7 +34,8 @@ pub type SliceConnection = std::net::TcpStream;
 pub struct StepSlice {
     /// Opens a connection whose other end is passed to [`serve_step`].
     pub connect: Arc<dyn Fn() -> io::Result<SliceConnection> + Send + Sync>,
-    /// The memory in bytes that joins, sorts and aggregates can use there before they spill to disk.
+    /// The memory in bytes that joins, sorts and aggregates can use there before they spill to
+    /// disk.
     pub memory_limit: usize,
     /// The number of threads that compute a `select` there. `None` means as many as the run has.
     pub workers: Option<usize>,
@@ -113,8 +115,8 @@ impl RemoteStep {
     }
 }
 
-/// Computes a step for the run at the other end, until it closes the connection. The run gets all errors. What does not fit into memory is
-/// written to encrypted files in `directory`.
+/// Computes a step for the run at the other end, until it closes the connection. The run gets all
+/// errors. What does not fit into memory is written to encrypted files in `directory`.
 pub fn serve_step(connection: &SliceConnection, directory: &Path) {
     let serve = || {
         let (mut task, inputs) = wire::receive::<SliceTask>(connection).map_err(run_is_gone)?;

@@ -1,7 +1,8 @@
 //! A `select` in a slice.
 //!
-//! The run sends one view after another, the largest last. A message without a batch ends a view. The slice spools them, because it cannot
-//! know in which order the plan reads them. Only the last one can stream. Meanwhile, the slice sends the result.
+//! The run sends one view after another, the largest last. A message without a batch ends a view.
+//! The slice spools them, because it cannot know in which order the plan reads them. Only the last
+//! one can stream. Meanwhile, the slice sends the result.
 
 use super::wire::{self, QueryWork, RemoteStepError, SliceTask, SliceWork};
 use super::{RemoteStep, SliceConnection, run_is_gone};
@@ -48,7 +49,8 @@ pub(crate) struct RemoteQuery {
     left_out: Arc<AtomicU64>,
 }
 
-/// Closes a connection that several threads use, so that neither they nor the other end wait for it.
+/// Closes a connection that several threads use, so that neither they nor the other end wait for
+/// it.
 struct CloseOnDrop<C: Deref<Target = SliceConnection>>(pub C);
 
 impl<C: Deref<Target = SliceConnection>> Drop for CloseOnDrop<C> {
@@ -58,7 +60,8 @@ impl<C: Deref<Target = SliceConnection>> Drop for CloseOnDrop<C> {
 }
 
 impl RemoteQuery {
-    /// `plan` only tells what the query reads and returns. `rows` has the estimated number of rows of each view.
+    /// `plan` only tells what the query reads and returns. `rows` has the estimated number of rows
+    /// of each view.
     pub(crate) fn new(
         remote: RemoteStep,
         query: &QueryNode,
@@ -188,7 +191,8 @@ fn send_views(
     Ok(())
 }
 
-/// Returns the number of groups that `@min_group` has left out. `pass_on` says whether more rows are needed.
+/// Returns the number of groups that `@min_group` has left out. `pass_on` says whether more rows
+/// are needed.
 fn receive_result(
     remote: &RemoteStep,
     connection: &SliceConnection,

@@ -15,8 +15,8 @@ use runi_sql::EvaluationContext;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex};
 
-/// A [`StepOutput`] without its rows. These follow: first those that have passed, then those of each item of `failed`. Each batch of rows is
-/// followed by one with their positions in the input.
+/// A [`StepOutput`] without its rows. These follow: first those that have passed, then those of
+/// each item of `failed`. Each batch of rows is followed by one with their positions in the input.
 #[derive(Serialize, Deserialize)]
 struct StepOutputHeader {
     filtered: Vec<(usize, u64)>,
@@ -164,7 +164,8 @@ pub(super) fn serve(
     }
 }
 
-/// Only the run has the original records. The slice needs origins to tell it which rows have failed.
+/// Only the run has the original records. The slice needs origins to tell it which rows have
+/// failed.
 #[derive(Debug)]
 struct InRun;
 

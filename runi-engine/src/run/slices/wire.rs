@@ -1,6 +1,8 @@
-//! The messages between a run and the slice of a step. Both are the same program, so the format has no version.
+//! The messages between a run and the slice of a step. Both are the same program, so the format has
+//! no version.
 //!
-//! A message is a value as JSON, any number of batches as Arrow IPC, and an empty part. Each part follows its length.
+//! A message is a value as JSON, any number of batches as Arrow IPC, and an empty part. Each part
+//! follows its length.
 
 use super::SliceConnection;
 use crate::error::EngineError;
@@ -88,7 +90,8 @@ pub(super) enum SliceWork {
 #[derive(Serialize, Deserialize)]
 pub(super) struct QueryWork {
     pub query: QueryNode,
-    /// The views in the order in which the run sends them, each with the estimated number of its rows.
+    /// The views in the order in which the run sends them, each with the estimated number of its
+    /// rows.
     pub inputs: Vec<(NodeId, Option<usize>)>,
     pub workers: usize,
     pub row_bytes: usize,

@@ -33,7 +33,8 @@ pub(crate) struct StreamBatch {
     files: BatchFiles,
     /// Whether the run log gets it even if it succeeds without quarantined rows.
     pub(crate) is_logged: bool,
-    /// Whether its windows are computed again later. Only then are their rows quarantined and counted.
+    /// Whether its windows are computed again later. Only then are their rows quarantined and
+    /// counted.
     pub(crate) is_provisional: bool,
     /// The windows whose earlier rows leave the sinks.
     pub(crate) replaced: Option<ReplacedWindows>,

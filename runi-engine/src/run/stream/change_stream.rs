@@ -1,6 +1,8 @@
-//! A stream whose source is a table. Its first batch is a snapshot, and each later one has the changes of whole transactions.
+//! A stream whose source is a table. Its first batch is a snapshot, and each later one has the
+//! changes of whole transactions.
 //!
-//! No row waits, so such a stream needs no window buffer. Where the changes do not tell the rows, such as after `truncate`, a new snapshot replaces them.
+//! No row waits, so such a stream needs no window buffer. Where the changes do not tell the rows,
+//! such as after `truncate`, a new snapshot replaces them.
 
 use super::batch::{SourceBatch, StreamBatch};
 use super::state::{SourceState, StreamState};
@@ -22,16 +24,19 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// If only other tables change, the stream commits after this many bytes of the log, so that the server can remove them.
+/// If only other tables change, the stream commits after this many bytes of the log, so that the
+/// server can remove them.
 const SEGMENT: u64 = 16 << 20;
-/// Fewer bytes are not worth a commit. Otherwise the commits of a change stream on the same server would cause each other.
+/// Fewer bytes are not worth a commit. Otherwise the commits of a change stream on the same server
+/// would cause each other.
 const NOISE: u64 = 1 << 20;
 
 /// What the outputs store.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct ChangeStreamCheckpoint {
     cursor: FeedCursor,
-    /// The digest of the scenario that has written the rows. With other steps, an old row would not remove what it has added.
+    /// The digest of the scenario that has written the rows. With other steps, an old row would not
+    /// remove what it has added.
     scenario: String,
 }
 
@@ -54,14 +59,16 @@ pub(super) struct ChangeStream {
     end: u64,
     /// Up to where it has read, which may not be committed yet.
     read: u64,
-    /// The server decodes a part of its log again for each batch. So the stream pauses as long as this took, unless it is behind.
+    /// The server decodes a part of its log again for each batch. So the stream pauses as long as
+    /// this took, unless it is behind.
     rests_until: Instant,
     /// The bytes of its log that the server kept for this stream when it was last asked.
     pub(super) retained: Option<u64>,
 }
 
 impl ChangeStream {
-    /// `None` if the scenario does not follow a table. `is_ahead` is whether some outputs have a batch after `state`.
+    /// `None` if the scenario does not follow a table. `is_ahead` is whether some outputs have a
+    /// batch after `state`.
     pub(super) fn open(
         pipeline: &Pipeline,
         state: &StreamState,
@@ -95,7 +102,8 @@ impl ChangeStream {
             .first()
             .and_then(|source| source.followed.as_ref());
         let reload = match stored {
-            // The next batch could be longer, and then lack the rows that were added and removed in it.
+            // The next batch could be longer, and then lack the rows that were added and removed in
+            // it.
             _ if is_ahead => Some("only some outputs have the last batch".to_owned()),
             Some(stored) if stored.scenario != scenario => {
                 Some("the scenario or a contract has changed".to_owned())
@@ -135,7 +143,8 @@ impl ChangeStream {
     /// Call it when all outputs have the last batch.
     pub(super) fn committed(&self, follows: bool) {
         let Some(cursor) = &self.cursor else { return };
-        // The server only finds out that it can remove a part of its log when it decodes this part again. The next batch would do this, too.
+        // The server only finds out that it can remove a part of its log when it decodes this part
+        // again. The next batch would do this, too.
         let times = if follows || self.is_behind() { 1 } else { 2 };
         // The next batch tries it again, and reports an error.
         if let Err(error) = (0..times).try_for_each(|_| self.feed.confirm(cursor)) {
@@ -159,7 +168,8 @@ impl ChangeStream {
         let lost = |why: String| {
             let (address, slug) = (&self.location.path, &pipeline.slug);
             let next = format!(
-                "replace the rows of the outputs by those that the table has now: `runi run {slug} --accept-gaps`"
+                "replace the rows of the outputs by those that the table has now: \
+                 `runi run {slug} --accept-gaps`"
             );
             EngineError::Storage(StorageError::External {
                 category: ErrorCategory::Data,
@@ -227,7 +237,8 @@ impl ChangeStream {
 }
 
 impl OpenStream<'_> {
-    /// The next batch of a stream that follows a table, if one is due. `is_quiet` is whether the run log has got a batch recently.
+    /// The next batch of a stream that follows a table, if one is due. `is_quiet` is whether the
+    /// run log has got a batch recently.
     pub(super) fn follow_table(
         &mut self,
         pipeline: &Pipeline,

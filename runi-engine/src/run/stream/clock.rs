@@ -75,8 +75,9 @@ impl PartitionClock {
     }
 }
 
-/// The time that all partitions have reached, apart from the idle ones. Each clock comes with whether its partition has unread records. Such a
-/// partition is never idle. `since` is when the stream began to listen.
+/// The time that all partitions have reached, apart from the idle ones. Each clock comes with
+/// whether its partition has unread records. Such a partition is never idle. `since` is when the
+/// stream began to listen.
 pub(super) fn present(
     clocks: impl Iterator<Item = (PartitionClock, bool)>,
     idle: i64,

@@ -13,12 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// A stream that has caught up starts a step this often. So records that arrive in between share a commit.
+/// A stream that has caught up starts a step this often. So records that arrive in between share a
+/// commit.
 const TICK: Duration = Duration::from_millis(250);
 const BATCH_RETRY: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(500)).max_delay(Duration::from_secs(60));
 
-/// Processes the records that are there now. Returns the outcome of the last batch, and adds the others to `earlier`.
+/// Processes the records that are there now. Returns the outcome of the last batch, and adds the
+/// others to `earlier`.
 pub(crate) fn catch_up(
     pipeline: &Pipeline,
     options: &RunOptions,
@@ -46,8 +48,9 @@ pub(crate) fn catch_up(
     }
 }
 
-/// Processes a stream until `options.interrupt` is set, or a batch fails for a reason that does not go away by itself. Returns who has to act
-/// in this case. `on_batch` gets each outcome, and after a failure the time until the next attempt, if there is one.
+/// Processes a stream until `options.interrupt` is set, or a batch fails for a reason that does not
+/// go away by itself. Returns who has to act in this case. `on_batch` gets each outcome, and after
+/// a failure the time until the next attempt, if there is one.
 pub fn follow(
     pipeline: &Pipeline,
     options: &RunOptions,
@@ -56,7 +59,8 @@ pub fn follow(
     follow_watched(pipeline, options, on_batch, &mut |_| {})
 }
 
-/// The same as [`follow`]. `on_step` gets the state after each step that has not failed, also if it had no batch.
+/// The same as [`follow`]. `on_step` gets the state after each step that has not failed, also if it
+/// had no batch.
 pub fn follow_watched(
     pipeline: &Pipeline,
     options: &RunOptions,

@@ -16,7 +16,8 @@
 //! drive    the loops: until the present, or until a signal
 //! ```
 //!
-//! Only a commit changes the stored state. After any error, the state in memory is dropped and read again, as after a kill.
+//! Only a commit changes the stored state. After any error, the state in memory is dropped and read
+//! again, as after a kill.
 
 mod batch;
 mod change_stream;
@@ -60,7 +61,8 @@ pub struct StreamOptions {
     pub batch_records: usize,
     /// The most memory for held rows, in bytes. Further rows wait in temporary files.
     pub cache_bytes: usize,
-    /// After this many batches, the small files of a Delta table are combined, and its old versions are deleted.
+    /// After this many batches, the small files of a Delta table are combined, and its old versions
+    /// are deleted.
     pub maintenance_interval: u64,
 }
 
@@ -76,10 +78,12 @@ impl Default for StreamOptions {
     }
 }
 
-/// A stream that follows commits what it has read at least this often. It adds an uneventful batch to the run log at most this often.
+/// A stream that follows commits what it has read at least this often. It adds an uneventful batch
+/// to the run log at most this often.
 const HEARTBEAT: Duration = Duration::from_secs(60);
 
-/// A stream that can make one batch after another. [`follow`] and [`run`](super::run) are loops around it.
+/// A stream that can make one batch after another. [`follow`] and [`run`](super::run) are loops
+/// around it.
 pub struct StreamRunner<'p> {
     pipeline: &'p Pipeline,
     options: RunOptions,
@@ -118,7 +122,8 @@ enum WrittenWindows<'w> {
 }
 
 impl<'p> StreamRunner<'p> {
-    /// If it `follows`, each step looks for new records. Otherwise it only reads those that its first step finds.
+    /// If it `follows`, each step looks for new records. Otherwise it only reads those that its
+    /// first step finds.
     #[must_use]
     pub fn new(pipeline: &'p Pipeline, options: RunOptions, follows: bool) -> Self {
         Self {
@@ -130,7 +135,8 @@ impl<'p> StreamRunner<'p> {
         }
     }
 
-    /// Whether it knows of records that it has not read yet, or of windows that it has to write again.
+    /// Whether it knows of records that it has not read yet, or of windows that it has to write
+    /// again.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.open
@@ -138,8 +144,8 @@ impl<'p> StreamRunner<'p> {
             .is_some_and(|open| open.is_behind() || open.stale().is_some())
     }
 
-    /// Reads some records, and runs a batch if rows are ready. `starts` is called before, and can change the options of this run. `wait` is
-    /// how long a log may wait for new records.
+    /// Reads some records, and runs a batch if rows are ready. `starts` is called before, and can
+    /// change the options of this run. `wait` is how long a log may wait for new records.
     pub fn step(
         &mut self,
         wait: Duration,
@@ -203,7 +209,8 @@ impl<'p> StreamRunner<'p> {
             );
         }
 
-        // The last batch was for final windows. If new records came first, they could keep the other windows waiting for ever.
+        // The last batch was for final windows. If new records came first, they could keep the
+        // other windows waiting for ever.
         if !is_new && let Some(stale) = open.stale() {
             return open
                 .provisional(pipeline, options, &stale)
@@ -288,7 +295,8 @@ impl<'p> OpenStream<'p> {
         }
     }
 
-    /// Without `repeats`, the outputs that have the last batch keep it, and the others go on without it.
+    /// Without `repeats`, the outputs that have the last batch keep it, and the others go on
+    /// without it.
     fn start(
         pipeline: &'p Pipeline,
         options: &RunOptions,
@@ -597,7 +605,8 @@ impl<'p> OpenStream<'p> {
                 .unwrap_or_default(),
             closed: self.closed,
             sources: self.sources.iter().map(StreamSourceState::state).collect(),
-            // If a table changes before the batch reads it, the next batch quarantines its invalid rows.
+            // If a table changes before the batch reads it, the next batch quarantines its invalid
+            // rows.
             tables: if is_provisional {
                 self.committed.tables.clone()
             } else {
@@ -657,8 +666,8 @@ impl<'p> OpenStream<'p> {
     }
 }
 
-/// Lets a sliding window return only the windows that end after the first time of a pair, and not after the second. Its rows are also in
-/// other windows.
+/// Lets a sliding window return only the windows that end after the first time of a pair, and not
+/// after the second. Its rows are also in other windows.
 fn keep_windows(pipeline: &mut Pipeline, name: &str, ends: &[(Option<i64>, i64)]) {
     let Some(node) = pipeline.nodes.iter_mut().find(|node| node.name == name) else {
         return;

@@ -1,7 +1,8 @@
 //! The outputs of a stream, which also keep its checkpoint.
 //!
-//! A table stores the checkpoint in the commit of its rows. A directory gets a file with the number of the batch, and then a file with the
-//! checkpoint, both in the one decision of the run. If a batch is made again, it has the same number, so its file replaces that of the first try.
+//! A table stores the checkpoint in the commit of its rows. A directory gets a file with the number
+//! of the batch, and then a file with the checkpoint, both in the one decision of the run. If a
+//! batch is made again, it has the same number, so its file replaces that of the first try.
 
 use super::batch::{CHECKPOINT, StagedOutputs, StreamBatch};
 use super::state::StreamState;
@@ -33,7 +34,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// A Delta table keeps this many of the last checkpoints, and those with which its files were combined. A restore can go back to them.
+/// A Delta table keeps this many of the last checkpoints, and those with which its files were
+/// combined. A restore can go back to them.
 const KEPT_CHECKPOINTS: usize = 20;
 
 pub(super) struct StreamOutputs {
@@ -45,7 +47,8 @@ pub(super) struct StreamOutputs {
     pub(super) is_ahead: bool,
     /// The state after this batch in each of these outputs. They may come from different attempts.
     pub(super) attempts: Vec<StreamState>,
-    /// The last checkpoints, which it will delete. Each checkpoint names them, so that the next process can do this.
+    /// The last checkpoints, which it will delete. Each checkpoint names them, so that the next
+    /// process can do this.
     pub(super) recent: VecDeque<i64>,
     /// Distinguishes the files of this stream from those of others in the same directory.
     mark: String,
@@ -80,8 +83,9 @@ fn has_checkpoint(sink: &SinkNode) -> bool {
     sink.location.format.is_table() || sink.adds_files()
 }
 
-/// Fails if a stream with another title has added rows from the same source to the same output. That is probably this one before it was
-/// renamed, and a checkpoint belongs to a title. Only the run log can tell it, because several scenarios may add rows to one table.
+/// Fails if a stream with another title has added rows from the same source to the same output.
+/// That is probably this one before it was renamed, and a checkpoint belongs to a title. Only the
+/// run log can tell it, because several scenarios may add rows to one table.
 pub(super) fn check_not_renamed(
     pipeline: &Pipeline,
     options: &RunOptions,
@@ -152,7 +156,8 @@ pub(super) fn check_not_renamed(
 }
 
 impl StreamOutputs {
-    /// Finds the newest state that all outputs have reached. With `repeats`, the next batch can repeat one that only some of them have.
+    /// Finds the newest state that all outputs have reached. With `repeats`, the next batch can
+    /// repeat one that only some of them have.
     pub(super) fn find(
         pipeline: &Pipeline,
         options: &RunOptions,
@@ -353,7 +358,8 @@ impl StreamOutputs {
                 writer_id: &writer_id,
             };
 
-            // If one of these steps fails, the rows are still correct, and `runi table` can do its work.
+            // If one of these steps fails, the rows are still correct, and `runi table` can do its
+            // work.
             if let Some(Err(error)) = old.map(|old| maintenance.delete_checkpoint(&target, old)) {
                 tracing::warn!(sink = sink.name, %error, "cannot delete an old checkpoint");
             }
@@ -433,7 +439,8 @@ impl BatchFiles {
             if read_checkpoint(&file.path, &file.sink)?.id != file.id {
                 return Err(EngineError::sink(
                     &file.sink,
-                    "another run has written to it since this one started; run again to continue from there",
+                    "another run has written to it since this one started; run again to continue \
+                     from there",
                 ));
             }
             output.write(&row)?;
@@ -489,7 +496,8 @@ fn read_checkpoint(path: &Path, sink: &str) -> Result<RunCheckpoint, EngineError
             EngineError::sink(
                 sink,
                 format!(
-                    "its checkpoint `{}` is damaged; restore it, or delete the outputs for a full refresh",
+                    "its checkpoint `{}` is damaged; restore it, or delete the outputs for a \
+                     full refresh",
                     path.display()
                 ),
             )

@@ -1,7 +1,7 @@
 //! Removes the earlier rows of the windows that a batch writes again.
 //!
-//! `mode=replace` does so for each window that has a new row. Each other window gets a row that only deletes, as with `delete=`. So all kinds
-//! of tables do this in the commit of their rows.
+//! `mode=replace` does so for each window that has a new row. Each other window gets a row that
+//! only deletes, as with `delete=`. So all kinds of tables do this in the commit of their rows.
 
 use super::clock::times;
 use super::updates::{WindowGrid, WindowRanges};

@@ -1,4 +1,5 @@
-//! One source of a stream: what it has read, what is new, and what it has counted since the last batch.
+//! One source of a stream: what it has read, what is new, and what it has counted since the last
+//! batch.
 
 use super::batch::{RepeatedRows, SourceBatch, TimeRejection};
 use super::clock::{DAY, PartitionClock, UNTIMED, WallTime, times};
@@ -119,7 +120,8 @@ impl StreamSourceState {
         Ok(source)
     }
 
-    /// Fails if records of a batch are gone whose rows the next one replaces. `replaced` is the state after this batch.
+    /// Fails if records of a batch are gone whose rows the next one replaces. `replaced` is the
+    /// state after this batch.
     pub(super) fn check_repeatable(&self, replaced: &StreamState) -> Result<(), EngineError> {
         let old = replaced
             .sources
@@ -235,7 +237,11 @@ impl StreamSourceState {
             let next = self.state.next.entry(*partition).or_insert(available.start);
 
             if *next > available.end {
-                gaps.push(format!("partition {partition} ends at offset {}, but the stream has read it up to {next}", available.end));
+                gaps.push(format!(
+                    "partition {partition} ends at offset {}, but the stream has \
+                     read it up to {next}",
+                    available.end
+                ));
                 *next = available.start;
                 continue;
             }
@@ -269,7 +275,8 @@ impl StreamSourceState {
         // An empty file may just have been created.
         for file in files.into_iter().filter(|file| file.bytes > 0) {
             if self.privacy.shown_path(&self.input.name, &file.name) != *file.name {
-                let why = "has sensitive values in its paths, which a stream's checkpoint would show; write them into the files instead";
+                let why = "has sensitive values in its paths, which a stream's checkpoint would \
+                     show; write them into the files instead";
                 return Err(self
                     .input
                     .spec()
@@ -355,7 +362,8 @@ impl StreamSourceState {
             .map_or((0, 0), |time| (time.from, time.to))
     }
 
-    /// Reads some of the new records. With `slowest`, it leaves out the partitions that have come further.
+    /// Reads some of the new records. With `slowest`, it leaves out the partitions that have come
+    /// further.
     pub(super) fn read(
         &mut self,
         slowest: Option<Option<i64>>,
@@ -454,7 +462,8 @@ impl StreamSourceState {
         now: WallTime,
     ) -> Result<Vec<InputFile>, EngineError> {
         loop {
-            // An error may mean that the file is still being written. `check_unchanged` then returns a better one.
+            // An error may mean that the file is still being written. `check_unchanged` then
+            // returns a better one.
             let next = batches.next_batch().or_else(|error| {
                 batches
                     .source
@@ -512,7 +521,8 @@ impl StreamSourceState {
         Ok(read)
     }
 
-    /// Holds the rows. `arrival` tells which windows are closed, and the time. It is `None` for rows that were held before.
+    /// Holds the rows. `arrival` tells which windows are closed, and the time. It is `None` for
+    /// rows that were held before.
     fn admit(
         &mut self,
         part: InputPartition,
@@ -687,7 +697,8 @@ impl StreamSourceState {
     }
 }
 
-/// When a file was last changed, rounded up to a second. It is `None` until then, because another change would get the same time.
+/// When a file was last changed, rounded up to a second. It is `None` until then, because another
+/// change would get the same time.
 fn changed(file: &DataFile) -> Option<i64> {
     let changed = i64::try_from(
         file.changed_at()?

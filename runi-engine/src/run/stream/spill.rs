@@ -1,4 +1,5 @@
-//! Keeps held rows in encrypted temporary files, together with the original records that the quarantine needs.
+//! Keeps held rows in encrypted temporary files, together with the original records that the
+//! quarantine needs.
 
 use super::input::{origins, take};
 use crate::error::EngineError;
@@ -19,8 +20,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-/// A file frees its space when all of its rows are gone. So a new one begins when it has this share of all spilled bytes. There are
-/// then about a hundred files at most.
+/// A file frees its space when all of its rows are gone. So a new one begins when it has this share
+/// of all spilled bytes. There are then about a hundred files at most.
 const FILES: u64 = 16;
 /// Unless the limit is small, a file gets at least this many bytes.
 const LEAST_BYTES: u64 = 4 << 20;
@@ -34,8 +35,8 @@ pub(super) struct StreamSpill {
     files: Vec<Weak<SealedFile>>,
 }
 
-/// A batch on the disk. Its columns are those of the rows, one for each column with failures, one with the [`RecordPosition`]s, and one with
-/// the records.
+/// A batch on the disk. Its columns are those of the rows, one for each column with failures, one
+/// with the [`RecordPosition`]s, and one with the records.
 #[derive(Clone)]
 pub(super) struct SpilledBatch {
     file: Arc<SealedFile>,

@@ -49,7 +49,8 @@ pub(super) struct SourceState {
 }
 
 impl SourceState {
-    /// Names records that `later` has read, and that a stream with this state and these `unread` files will never read.
+    /// Names records that `later` has read, and that a stream with this state and these `unread`
+    /// files will never read.
     pub(super) fn lacks(&self, later: &Self, unread: &BTreeSet<&str>) -> Option<String> {
         let mut files = later
             .files
@@ -109,7 +110,8 @@ impl OffsetRanges {
     }
 }
 
-/// For each source that a batch reads as a whole, a text that changes if other rows of it may be invalid. It is missing if this is unknown.
+/// For each source that a batch reads as a whole, a text that changes if other rows of it may be
+/// invalid. It is missing if this is unknown.
 pub(super) fn tables(
     pipeline: &Pipeline,
     connectors: &Connectors,
@@ -152,8 +154,8 @@ pub(super) fn tables(
 }
 
 impl StreamState {
-    /// The state for the scenario as it is now, with one entry for each of its sources, and whether something of it is lost. `is_later` is whether
-    /// the outputs have a position.
+    /// The state for the scenario as it is now, with one entry for each of its sources, and whether
+    /// something of it is lost. `is_later` is whether the outputs have a position.
     pub(super) fn fitted(
         mut self,
         pipeline: &Pipeline,

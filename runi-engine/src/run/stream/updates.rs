@@ -1,7 +1,9 @@
 //! `late=update`: windows that are written before they are final.
 //!
-//! A window is final when the watermark has passed it by the lateness. Its rows then leave the window buffer for an ordinary batch, which quarantines and
-//! counts them. Until then, *provisional* batches write it when the watermark passes it, and after each late row. They only borrow the rows.
+//! A window is final when the watermark has passed it by the lateness. Its rows then leave the
+//! window buffer for an ordinary batch, which quarantines and counts them. Until then,
+//! *provisional* batches write it when the watermark passes it, and after each late row. They only
+//! borrow the rows.
 
 use super::clock::micros;
 use super::replace::ReplacedWindows;
@@ -11,7 +13,8 @@ use super::window_buffer::BatchCut;
 use runi_model::ir::{StreamSpec, WindowKind, WindowUpdates};
 use serde::{Deserialize, Serialize};
 
-/// Each row is compared with each span of a batch. So instead of more spans, a batch gets all windows between them.
+/// Each row is compared with each span of a batch. So instead of more spans, a batch gets all
+/// windows between them.
 const MAX_SPANS: usize = 16;
 
 /// Numbers of windows, as ascending pairs of the first and the last one.
@@ -93,7 +96,8 @@ impl WindowGrid {
         time.saturating_sub(self.length).div_euclid(self.every)
     }
 
-    /// The windows that need the rows which the window buffer of a source has got since the last call.
+    /// The windows that need the rows which the window buffer of a source has got since the last
+    /// call.
     fn of_new_rows(self, source: &mut StreamSourceState) -> WindowRanges {
         let (from, to) = source.reach();
         let of = |time: i64| {
@@ -133,7 +137,8 @@ pub(super) struct WindowUpdater<'p> {
 }
 
 impl<'p> WindowUpdater<'p> {
-    /// `None` without `late=update`. `attempts` are the states after a batch that only some outputs have. `sources` hold their rows again.
+    /// `None` without `late=update`. `attempts` are the states after a batch that only some outputs
+    /// have. `sources` hold their rows again.
     pub(super) fn new(
         stream: &'p StreamSpec,
         stored: Option<ProvisionalWindows>,
@@ -166,7 +171,8 @@ impl<'p> WindowUpdater<'p> {
             }
         }
 
-        // The next attempt may find that a record is too late, and then lack a window that an earlier one has written.
+        // The next attempt may find that a record is too late, and then lack a window that an
+        // earlier one has written.
         for attempt in attempts
             .iter()
             .filter(|attempt| attempt.shape == stream.shape())

@@ -1,7 +1,7 @@
 //! Holds the rows of a source until their windows are complete.
 //!
-//! The window buffer knows the offset and the time of each row. The rows themselves are in the memory, or else in temporary files. After a kill, they
-//! are read again from their source.
+//! The window buffer knows the offset and the time of each row. The rows themselves are in the
+//! memory, or else in temporary files. After a kill, they are read again from their source.
 
 use super::clock::{UNTIMED, micros};
 use super::input::{InputPartition, take};
@@ -217,7 +217,8 @@ impl WindowBuffer {
         self.timed().map(|entry| entry.time).max()
     }
 
-    /// The rows for all windows that end at `closed` or before. `from` and `to` are those of a join.
+    /// The rows for all windows that end at `closed` or before. `from` and `to` are those of a
+    /// join.
     pub(super) fn cut(&self, closed: i64, kind: &WindowKind, (from, to): (i64, i64)) -> BatchCut {
         match kind {
             WindowKind::Fixed { length, every } => {
@@ -251,7 +252,8 @@ impl WindowBuffer {
         self.chunks.iter().any(|chunk| cut.touches(chunk))
     }
 
-    /// Returns the rows of a batch in the order of the source, and forgets those that no later batch needs.
+    /// Returns the rows of a batch in the order of the source, and forgets those that no later
+    /// batch needs.
     pub(super) fn release(&mut self, cut: &BatchCut) -> Result<Vec<ReleasedRows>, EngineError> {
         let mut parts: BTreeMap<String, Vec<ReleasedRows>> = BTreeMap::new();
         for chunk in self.chunks.iter_mut().filter(|chunk| cut.touches(chunk)) {
@@ -305,8 +307,9 @@ impl WindowBuffer {
     }
 }
 
-/// A hash of the columns `by` of each row. Empty if all rows share their sessions. Rows with the same hash only wait for each other, and the plan
-/// still finds their own sessions. So floats, whose equal values can have different bits, are left out.
+/// A hash of the columns `by` of each row. Empty if all rows share their sessions. Rows with the
+/// same hash only wait for each other, and the plan still finds their own sessions. So floats,
+/// whose equal values can have different bits, are left out.
 pub(super) fn session_keys(batch: &RecordBatch, by: &[String]) -> Result<Vec<u32>, EngineError> {
     let columns = by.iter().filter_map(|name| batch.column_by_name(name));
     let columns: Vec<ArrayRef> = columns

@@ -26,7 +26,8 @@ fn a_webhook_gets_counts_and_no_values() {
     );
     let server = std::thread::spawn(move || {
         let mut bodies = Vec::new();
-        // There is one alert for `quality` and one for `invalid`. The first one is sent again after its failure.
+        // There is one alert for `quality` and one for `invalid`. The first one is sent again after
+        // its failure.
         for status in ["503 Busy", "200 OK", "200 OK"] {
             let (mut stream, _) = listener.accept().unwrap();
             let mut request = Vec::new();

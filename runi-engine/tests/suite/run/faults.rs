@@ -1,4 +1,5 @@
-//! Lets each call to a connector fail, one after another, and checks that the next run leaves each row exactly once.
+//! Lets each call to a connector fail, one after another, and checks that the next run leaves each
+//! row exactly once.
 
 use super::support::Fixture;
 use crate::sink::tables::ids;

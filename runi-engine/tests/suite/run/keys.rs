@@ -155,7 +155,8 @@ fn run_with_growing_source(fixture: &Fixture) -> RunOutcome {
         Arc::clone(&options.progress),
         fixture.root().join("rows.csv"),
     );
-    // Only the second pass counts rows. After the first row, add a duplicate key that the first pass has not seen.
+    // Only the second pass counts rows. After the first row, add a duplicate key that the first
+    // pass has not seen.
     let writer = std::thread::spawn(move || {
         while progress.records() == 0 {
             std::thread::yield_now();

@@ -5,8 +5,9 @@ use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, run};
 use runi_model::record::RunStatus;
 
-/// Writes five rows to a table with the partitions 2026-01-01 (1 row), 2026-01-02 (3 rows) and null (1 row). Then reads it with a first step
-/// and other tags, and returns the number of rows that were read, and the IDs of those that were kept.
+/// Writes five rows to a table with the partitions 2026-01-01 (1 row), 2026-01-02 (3 rows) and null
+/// (1 row). Then reads it with a first step and other tags, and returns the number of rows that
+/// were read, and the IDs of those that were kept.
 fn read(contract: &str, step: &str, tags: &str) -> (u64, Vec<String>) {
     let fields = "  id int64 @required\n  day date\n  amount int64\n";
     let contracts = format!(

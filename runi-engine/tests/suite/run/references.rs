@@ -21,7 +21,8 @@ Scenario: Copy
 
 #[test]
 fn a_self_reference_must_lead_to_a_valid_row() {
-    // 3 refers to no row, 4 to 3, and 5 to 4. -6 is out of range, so 7 is invalid. 8 is a duplicate, so 9 is invalid.
+    // 3 refers to no row, 4 to 3, and 5 to 4. -6 is out of range, so 7 is invalid. 8 is a
+    // duplicate, so 9 is invalid.
     let fixture = employees(
         "id,manager\n1,\n2,1\n3,999\n4,3\n5,4\n-6,1\n7,-6\n8,1\n8,2\n9,8\n10,10\n11,12\n12,11\n",
     );

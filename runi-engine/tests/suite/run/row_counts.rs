@@ -97,7 +97,8 @@ Scenario: Copy
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// For any rows, the row counts add up, and all rows that are neither filtered nor quarantined are in the output.
+    /// For any rows, the row counts add up, and all rows that are neither filtered nor quarantined
+    /// are in the output.
     #[test]
     fn no_row_is_lost_or_duplicated(rows in prop::collection::vec((0i64..20, prop::sample::select(vec!["toy", "box", ""]), prop::sample::select(vec!["1", "7", "60", "-3", "x", ""])), 0..60), workers in 1usize..4) {
         let text: String = rows.iter().map(|(id, kind, price)| format!("{id},{kind},{price}\n")).collect();

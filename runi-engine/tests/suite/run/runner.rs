@@ -10,7 +10,8 @@ use runi_model::record::{NotRunReason, RunStatus};
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The scenarios `ingest` → `clean` → `report`, in reverse order, and `other`, which is independent. `ingest` fails on an invalid row.
+/// The scenarios `ingest` → `clean` → `report`, in reverse order, and `other`, which is
+/// independent. `ingest` fails on an invalid row.
 fn chain(rows: &str) -> Fixture {
     let scenario = |name: &str, from: &str, rest: &str| {
         let to = name.to_lowercase();
@@ -39,7 +40,8 @@ fn chain(rows: &str) -> Fixture {
 const GOOD: &str = "id\n1\n2\n";
 const BAD: &str = "id\n1\nx\n";
 
-/// Runs the pipelines and returns one line for each event. `on_event` gets the line before the runner continues.
+/// Runs the pipelines and returns one line for each event. `on_event` gets the line before the
+/// runner continues.
 fn events(
     root: &Path,
     pipelines: &[Pipeline],

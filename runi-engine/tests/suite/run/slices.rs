@@ -1,4 +1,5 @@
-//! Steps that another process computes. Threads play its part here, and the same run without them is the oracle.
+//! Steps that another process computes. Threads play its part here, and the same run without them
+//! is the oracle.
 
 use super::support::{Fixture, stage};
 use runi_connectors::file_connectors;
@@ -47,7 +48,8 @@ fn serve(connection: SliceConnection) {
 }
 
 impl Fixture {
-    /// Runs the only pipeline without slices, and then with a slice for each step. Both runs must count the same rows.
+    /// Runs the only pipeline without slices, and then with a slice for each step. Both runs must
+    /// count the same rows.
     pub(crate) fn run_both_ways(&self, workers: usize) -> RunRecord {
         let expected = self.run(workers);
         let pipeline = &self.pipelines()[0];

@@ -75,7 +75,8 @@ impl Layer<Registry> for Capture {
     }
 }
 
-/// Runs a scenario with a source, a step, a sink and quarantined rows. Returns its record and its spans.
+/// Runs a scenario with a source, a step, a sink and quarantined rows. Returns its record and its
+/// spans.
 fn traced(declared: &str) -> (RunRecord, Vec<Closed>) {
     static SUBSCRIBER: Once = Once::new();
     SUBSCRIBER.call_once(|| {
@@ -165,7 +166,8 @@ fn a_run_and_its_stages_have_spans_with_row_counts() {
 
 #[test]
 fn a_span_that_a_worker_opens_belongs_to_the_run() {
-    // There is no sink for the quarantine, so its writer opens a default file at the first invalid row.
+    // There is no sink for the quarantine, so its writer opens a default file at the first invalid
+    // row.
     let (_, spans) = traced("");
     assert!(
         spans

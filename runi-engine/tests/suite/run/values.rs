@@ -28,7 +28,8 @@ fn nan_and_infinity_are_not_written_as_null_in_json() {
         "id,f,g\n1,1e400,1\n2,nan,1\n3,-inf,1\n4,1,1e39\n5,0.5,\n",
     );
     let record = fixture.run(1);
-    // Numbers that overflow are invalid. `nan` and `inf` are valid floats, but only CSV supports them, and JSON does not.
+    // Numbers that overflow are invalid. `nan` and `inf` are valid floats, but only CSV supports
+    // them, and JSON does not.
     assert_eq!(counts(&record, "rows"), [5, 3, 2, 0]);
     assert_eq!(counts(&record, "sink:out"), [3, 1, 2, 0]);
     assert_eq!(fixture.lines("out.jsonl"), [r#"{"id":5,"f":0.5,"g":null}"#]);

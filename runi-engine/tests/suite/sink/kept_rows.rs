@@ -106,7 +106,8 @@ fn write(
 /// All rows of the table: the text and the two times of each version, sorted.
 fn table(root: &Path) -> Vec<Version> {
     let table = root.join("table");
-    // Only the source knows deletion vectors. `tests/oracles/incremental` reads such tables with another program.
+    // Only the source knows deletion vectors. `tests/oracles/incremental` reads such tables with
+    // another program.
     let has_vectors = std::fs::read_dir(&table).unwrap().any(|file| {
         file.unwrap()
             .path()
@@ -192,12 +193,14 @@ proptest! {
         }
     }
 
-    /// The versions follow from all changes, in whatever order they arrive. A change for the same time as an earlier one corrects it.
+    /// The versions follow from all changes, in whatever order they arrive. A change for the same
+    /// time as an earlier one corrects it.
     #[test]
     fn versions_are_those_of_all_changes(batches in batches(), parts in 1_usize..3, vectors: bool) {
         let root = tempdir().unwrap();
         let mode = WriteMode::History { by: vec!["id".to_owned()], delete: deletes() };
-        // A row without an effect is not stored, so an earlier correction could only be followed with all changes.
+        // A row without an effect is not stored, so an earlier correction could only be followed
+        // with all changes.
         let mut seen: BTreeMap<i64, BTreeMap<i64, Option<String>>> = BTreeMap::new();
         for changes in batches {
             let list: Vec<Change> = changes.iter().map(|((id, at), text)| (*id, *at, text.clone())).collect();

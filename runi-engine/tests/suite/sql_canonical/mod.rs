@@ -1,5 +1,5 @@
-//! Tests normal forms and guards in SQL: expressions with the same form must have the same result in every row, also for nulls and
-//! failures.
+//! Tests normal forms and guards in SQL: expressions with the same form must have the same result
+//! in every row, also for nulls and failures.
 
 mod forms;
 mod guards;

@@ -1,4 +1,5 @@
-//! Random conditions and changed versions of them: if the forms are equal, the results must be equal in every row.
+//! Random conditions and changed versions of them: if the forms are equal, the results must be
+//! equal in every row.
 
 use super::support::{batch, engine, row, schema, truth};
 use proptest::prelude::*;
@@ -59,7 +60,8 @@ fn expression() -> impl Strategy<Value = String> {
     })
 }
 
-/// Changes a condition. Some changes keep its meaning and some do not, and the forms must show which.
+/// Changes a condition. Some changes keep its meaning and some do not, and the forms must show
+/// which.
 fn rewrite(text: &str, choice: u8) -> String {
     let swap = |from: &str, to: &str| text.replacen(from, to, 1);
     match choice % 14 {
@@ -143,8 +145,8 @@ fn equal_forms_are_equal_in_every_row() {
                 SqlEquivalence::Same => {
                     prop_assert_eq!(before, after, "`{}` and `{}` in {:?}", old, new, row)
                 }
-                // A row that violates the old condition also violates a stricter one, and a row that satisfies the stricter one also
-                // satisfies the old one.
+                // A row that violates the old condition also violates a stricter one, and a row
+                // that satisfies the stricter one also satisfies the old one.
                 SqlEquivalence::Tighter if before.is_some() && after.is_some() => {
                     prop_assert!(
                         after != Some(Some(true)) || before == Some(Some(true)),

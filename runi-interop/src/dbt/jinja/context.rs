@@ -69,7 +69,8 @@ impl Object for JinjaGlobals {
     }
 }
 
-/// Notes when a template depends on the target, because the rows of `dev` are often not those of production.
+/// Notes when a template depends on the target, because the rows of `dev` are often not those of
+/// production.
 #[derive(Debug)]
 struct JinjaTarget(Arc<JinjaSession>);
 
@@ -216,8 +217,12 @@ impl JinjaGlobals {
             // The environment is never read: its values would end up in files that are committed.
             ("env_var", [name, ..]) => {
                 run().effects.defaults.insert(name.to_string());
-                second("default")
-                    .ok_or_else(|| error(format!("the import does not read the environment; give `env_var('{name}')` a default")))
+                second("default").ok_or_else(|| {
+                    error(format!(
+                        "the import does not read the environment; give \
+                         `env_var('{name}')` a default"
+                    ))
+                })
             }
             ("doc", [.., name]) => library
                 .docs

@@ -8,7 +8,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// The name of a macro in its own template. With its real name, it would call itself without the handling of `return`.
+/// The name of a macro in its own template. With its real name, it would call itself without the
+/// handling of `return`.
 pub(super) const ENTRY: &str = "__macro";
 
 const BUILT_IN: [(&str, &str); 3] = [
@@ -33,7 +34,8 @@ pub(in crate::dbt) struct MacroLibrary {
     pub(in crate::dbt) target: String,
     pub(super) docs: BTreeMap<String, String>,
     pub(in crate::dbt) variables: BTreeMap<String, serde_json::Value>,
-    /// By package and name. Each macro is a template of its own, so a mistake in one affects only its callers.
+    /// By package and name. Each macro is a template of its own, so a mistake in one affects only
+    /// its callers.
     packages: BTreeMap<String, BTreeMap<String, JinjaMacro>>,
 }
 
@@ -54,7 +56,8 @@ impl MacroLibrary {
         library
     }
 
-    /// Adds the blocks of a file. Built-in macros stay, because their originals often ask the warehouse.
+    /// Adds the blocks of a file. Built-in macros stay, because their originals often ask the
+    /// warehouse.
     pub(in crate::dbt) fn add(&mut self, package: &str, file: &str, code: &str) {
         for block in blocks(code) {
             let name = match block.kind {
@@ -169,8 +172,8 @@ pub(in crate::dbt) fn blocks(code: &str) -> Vec<JinjaBlock<'_>> {
     blocks.collect()
 }
 
-/// Macros change lists and maps with `append` and `update`, but those of MiniJinja are immutable. A namespace gets copies, because it
-/// could otherwise contain itself.
+/// Macros change lists and maps with `append` and `update`, but those of MiniJinja are immutable. A
+/// namespace gets copies, because it could otherwise contain itself.
 pub(super) fn with_mutable_values(code: &str) -> Cow<'_, str> {
     static SET: LazyLock<Option<Regex>> = LazyLock::new(|| {
         Regex::new(

@@ -1,4 +1,5 @@
-//! Renders the templates of a project. They cannot reach files, the environment or a warehouse, and their work is limited.
+//! Renders the templates of a project. They cannot reach files, the environment or a warehouse, and
+//! their work is limited.
 
 mod context;
 mod library;
@@ -15,7 +16,8 @@ use runi_model::schema::Schema;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-/// The schema of the tables that `ref` and `source` print. The name of the table is the id of the resource.
+/// The schema of the tables that `ref` and `source` print. The name of the table is the id of the
+/// resource.
 pub(super) const RELATIONS: &str = "dbt_relation";
 
 /// About the number of instructions that one template and its macros may run.

@@ -1,4 +1,5 @@
-//! Values of templates: relations, lists and maps that can change, and conversions from and to JSON.
+//! Values of templates: relations, lists and maps that can change, and conversions from and to
+//! JSON.
 
 use super::{RELATIONS, lock};
 use minijinja::value::{Enumerator, Object, ObjectRepr, ValueKind};

@@ -133,7 +133,8 @@ impl ExpressionRewriter<'_, '_> {
                 )
             }
             ("last_day", _, [value]) => format!(
-                "cast(date_trunc('month', {value}) + interval '1 month' - interval '1 day' as date)"
+                "cast(date_trunc('month', {value}) + interval '1 month' - interval '1 day' as \
+                 date)"
             ),
             ("dbt_spine", _, [part, start, end]) => {
                 let unit = unit(&part.to_string())?;

@@ -314,7 +314,8 @@ impl ExpressionRewriter<'_, '_> {
         Ok(None)
     }
 
-    /// Writes out the cast of a value that is joined to a text, if Runi would print it in another way.
+    /// Writes out the cast of a value that is joined to a text, if Runi would print it in another
+    /// way.
     pub(super) fn as_text(&mut self, expr: &mut Expr) -> Result<(), TranslationNote> {
         if text_of(expr).is_none()
             && !matches!(
@@ -327,7 +328,8 @@ impl ExpressionRewriter<'_, '_> {
         {
             match self.type_of(expr) {
                 DataType::Timestamp { .. } => *expr = raw(self.cast(false, expr, "string")?),
-                // Only for the remark. The number stays, because the parser reads `a || b * c` as `(a || b) * c`.
+                // Only for the remark. The number stays, because the parser reads `a || b * c` as
+                // `(a || b) * c`.
                 DataType::Float32 | DataType::Float64 => drop(self.cast(false, expr, "string")?),
                 _ => {}
             }
@@ -405,7 +407,8 @@ impl ExpressionRewriter<'_, '_> {
         None
     }
 
-    /// Divides by `by`, which has the type of `divisor`. Returns `None` if `/` means the same in Runi.
+    /// Divides by `by`, which has the type of `divisor`. Returns `None` if `/` means the same in
+    /// Runi.
     pub(super) fn divide(&mut self, dividend: &Expr, by: &str, divisor: &Expr) -> Option<String> {
         let (left, right) = (self.type_of(dividend), self.type_of(divisor));
         let as_float = Some(format!("(cast({dividend} as float64) / {by})"));
@@ -418,7 +421,11 @@ impl ExpressionRewriter<'_, '_> {
             DbtDialect::DuckDb => as_float,
             DbtDialect::BigQuery if are_whole => as_float,
             DbtDialect::Postgres if are_whole => {
-                self.remark("/", "`/` drops the remainder of whole numbers; PostgreSQL keeps it if one of them is a sum of `bigint`");
+                self.remark(
+                    "/",
+                    "`/` drops the remainder of whole numbers; PostgreSQL keeps it \
+                     if one of them is a sum of `bigint`",
+                );
                 None
             }
             _ if !left.is_numeric() || !right.is_numeric() => {
@@ -429,7 +436,11 @@ impl ExpressionRewriter<'_, '_> {
                 as_float
             }
             DbtDialect::Postgres => {
-                self.remark("/", "a quotient of decimals has 16 digits after the point, and PostgreSQL can have more");
+                self.remark(
+                    "/",
+                    "a quotient of decimals has 16 digits after the point, and \
+                     PostgreSQL can have more",
+                );
                 Some(format!("({exact})"))
             }
             DbtDialect::BigQuery => Some(format!("round({exact}, 9)")),
@@ -494,7 +505,11 @@ impl ExpressionRewriter<'_, '_> {
                 from @ (DataType::Timestamp { .. } | DataType::Float32 | DataType::Float64) => {
                     self.remark(
                         &name,
-                        format!("the text of a `{from}` can differ from that in {}, and so can its hash", self.dialect.name()),
+                        format!(
+                            "the text of a `{from}` can differ from that in {}, and so can \
+                             its hash",
+                            self.dialect.name()
+                        ),
                     );
                 }
                 _ if name.contains('(') && self.dialect == DbtDialect::Postgres => {
@@ -514,7 +529,11 @@ impl ExpressionRewriter<'_, '_> {
                 };
                 if text_of(expr).map_or_else(|| self.type_of(expr) == DataType::String, has_offset)
                 {
-                    self.remark(&name, "the cast converts a string with an offset such as `+02:00` to UTC; the warehouse ignores the offset");
+                    self.remark(
+                        &name,
+                        "the cast converts a string with an offset such as \
+                         `+02:00` to UTC; the warehouse ignores the offset",
+                    );
                 }
             }
             DataType::Timestamp { zone: Some(_), .. } => {

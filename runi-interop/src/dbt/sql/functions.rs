@@ -9,11 +9,14 @@ use sqlparser::ast::{
     ObjectName, WindowType,
 };
 
-/// The functions that mean the same in Runi and in each warehouse that has them, unless they are rewritten.
-const SAME: &str = "abs any_value avg bool_and bool_or btrim char_length chr coalesce concat concat_ws contains corr count cume_dist \
-    current_date dense_rank ends_with exp first_value greatest lag last_value lead least left length ln log10 lower lpad ltrim make_date \
-    max md5 median min now nth_value ntile nullif nvl2 percent_rank rank repeat replace reverse right round row_number rpad rtrim \
-    split_part sqrt starts_with stddev stddev_pop stddev_samp string_agg strpos sum translate upper var_pop var_samp";
+/// The functions that mean the same in Runi and in each warehouse that has them, unless they are
+/// rewritten.
+const SAME: &str = "abs any_value avg bool_and bool_or btrim char_length chr coalesce concat \
+     concat_ws contains corr count cume_dist current_date dense_rank ends_with exp first_value \
+     greatest lag last_value lead least left length ln log10 lower lpad ltrim make_date max md5 \
+     median min now nth_value ntile nullif nvl2 percent_rank rank repeat replace reverse right \
+     round row_number rpad rtrim split_part sqrt starts_with stddev stddev_pop stddev_samp \
+     string_agg strpos sum translate upper var_pop var_samp";
 
 /// Other names of Runi's functions.
 const ALIASES: [(&str, &str); 13] = [
@@ -50,7 +53,13 @@ impl ExpressionRewriter<'_, '_> {
                 && window.window_frame.is_none()
                 && matches!(name, "last_value" | "nth_value")
             {
-                self.remark(name, format!("without a frame, `{name}` stops at the current row; Snowflake reads the whole partition"));
+                self.remark(
+                    name,
+                    format!(
+                        "without a frame, `{name}` stops at the current row; \
+                     Snowflake reads the whole partition"
+                    ),
+                );
             }
         }
 
@@ -102,7 +111,8 @@ impl ExpressionRewriter<'_, '_> {
         Ok(None)
     }
 
-    /// Changes the argument of an aggregate, so that its window and its filter stay. Returns the name of the aggregate.
+    /// Changes the argument of an aggregate, so that its window and its filter stay. Returns the
+    /// name of the aggregate.
     fn aggregate<'n>(&mut self, name: &'n str, arg: &mut Expr) -> &'n str {
         match name {
             "count_if" | "countif" => {
@@ -115,7 +125,13 @@ impl ExpressionRewriter<'_, '_> {
                 if self.dialect != DbtDialect::DuckDb
                     && (is_exact || ty.is_integer() && self.dialect != DbtDialect::BigQuery)
                 {
-                    self.remark(name, format!("`{name}` returns a float, and the warehouse a decimal; the last digits can differ"));
+                    self.remark(
+                        name,
+                        format!(
+                            "`{name}` returns a float, and the warehouse a \
+                         decimal; the last digits can differ"
+                        ),
+                    );
                 }
                 if is_exact
                     || name == "median" && ty.is_integer()

@@ -1,4 +1,5 @@
-//! The tokens of a query: their case and quotes before the translation, and the author's lines and comments after it.
+//! The tokens of a query: their case and quotes before the translation, and the author's lines and
+//! comments after it.
 
 use super::TranslationNote;
 use crate::dbt::DbtDialect;
@@ -39,7 +40,8 @@ pub(in crate::dbt) fn literal(text: &str) -> String {
     }
 }
 
-/// Runi's names are case-sensitive, so all names whose case the warehouse ignores become lower case.
+/// Runi's names are case-sensitive, so all names whose case the warehouse ignores become lower
+/// case.
 pub(super) fn tokens(
     sql: &str,
     grammar: &dyn sqlparser::dialect::Dialect,
@@ -80,7 +82,8 @@ pub(super) fn tokens(
     Ok(tokens)
 }
 
-/// The texts of the tokens, and the white space and comments before each one and after the last one.
+/// The texts of the tokens, and the white space and comments before each one and after the last
+/// one.
 fn split<'t>(tokens: impl Iterator<Item = &'t Token>) -> (Vec<String>, Vec<String>) {
     let (mut texts, mut gaps, mut gap) = (Vec::new(), Vec::new(), String::new());
     for token in tokens {
@@ -123,7 +126,8 @@ fn split<'t>(tokens: impl Iterator<Item = &'t Token>) -> (Vec<String>, Vec<Strin
     (texts, gaps)
 }
 
-/// Adds the number of open brackets to each comma and bracket, so that those of a new call are not taken for those of a list.
+/// Adds the number of open brackets to each comma and bracket, so that those of a new call are not
+/// taken for those of a list.
 fn with_depths(tokens: &[String]) -> Vec<(&str, isize)> {
     let mut depth = 0;
     let with_depth = tokens.iter().map(|token| {

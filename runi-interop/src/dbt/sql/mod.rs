@@ -1,7 +1,8 @@
 //! Translates a query of a warehouse to Runi's SQL.
 //!
-//! The same text often has another result: `7 / 2`, `cast(2.6 as int)`, `order by x desc`. So the translation asks the engine for the
-//! types of operands, and writes what has the same meaning. Where it is not sure, it leaves a [`TranslationNote`].
+//! The same text often has another result: `7 / 2`, `cast(2.6 as int)`, `order by x desc`. So the
+//! translation asks the engine for the types of operands, and writes what has the same meaning.
+//! Where it is not sure, it leaves a [`TranslationNote`].
 
 mod dates;
 mod expressions;

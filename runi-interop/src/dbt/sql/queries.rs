@@ -18,7 +18,8 @@ pub(super) struct QueryTranslator<'t> {
     relations: &'t BTreeMap<String, Schema>,
     /// The names of all `with` queries, which would hide a source of the same name.
     taken: BTreeSet<String>,
-    /// The `with` queries that are visible, the innermost last. Their columns are unknown if they have errors.
+    /// The `with` queries that are visible, the innermost last. Their columns are unknown if they
+    /// have errors.
     visible: Vec<(String, Option<Schema>)>,
     pub(super) inputs: BTreeMap<String, String>,
     pub(super) remarks: Vec<TranslationNote>,

@@ -1,7 +1,7 @@
 //! Exports contracts as `create table` statements.
 //!
-//! [`crate::import::sql`] reads the output back, and every difference is a loss. Keys, rules and references that the dialect cannot express
-//! are also written above the table as comments.
+//! [`crate::import::sql`] reads the output back, and every difference is a loss. Keys, rules and
+//! references that the dialect cannot express are also written above the table as comments.
 
 mod types;
 
@@ -186,7 +186,8 @@ impl TableDdl<'_> {
         }
     }
 
-    /// The constraints of the table. Those that the dialect cannot express are returned as errors, in contract syntax.
+    /// The constraints of the table. Those that the dialect cannot express are returned as errors,
+    /// in contract syntax.
     fn constraints(&self) -> Vec<Result<String, UnsupportedConstraint>> {
         let Contract {
             keys,
@@ -514,7 +515,8 @@ impl TableDdl<'_> {
             .then(|| format!("CHECK ({expr})"))
     }
 
-    /// Whether an expression consists of columns, literals, arithmetic, comparisons and logic. Also quotes names as the dialect requires.
+    /// Whether an expression consists of columns, literals, arithmetic, comparisons and logic. Also
+    /// quotes names as the dialect requires.
     fn quote_simple(&self, expr: &mut Expr) -> bool {
         use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, Minus, Multiply, NotEq, Or, Plus};
         match expr {

@@ -17,7 +17,8 @@ pub(super) fn to_sql(value: &Value, ty: &DataType) -> Option<String> {
     })
 }
 
-/// Converts a value to the JSON that contracts use, with dates as text and bytes as hexadecimal digits.
+/// Converts a value to the JSON that contracts use, with dates as text and bytes as hexadecimal
+/// digits.
 fn to_contract_value(value: &Value, ty: &DataType) -> Option<Value> {
     Some(match (value, ty) {
         (Value::Null, _) => Value::Null,
@@ -31,7 +32,8 @@ fn to_contract_value(value: &Value, ty: &DataType) -> Option<Value> {
         (Value::Number(number), DataType::Timestamp { unit, zone }) => {
             Value::from(instant(number.as_i64()?, *unit, zone.is_some())?)
         }
-        // The type does not tell whether the number counts milliseconds or microseconds. Only 0 is the same in both.
+        // The type does not tell whether the number counts milliseconds or microseconds. Only 0 is
+        // the same in both.
         (Value::Number(number), DataType::Time) => {
             Value::from((number.as_i64()? == 0).then_some("00:00:00")?)
         }

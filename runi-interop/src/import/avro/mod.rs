@@ -1,8 +1,9 @@
 //! Imports Avro schemas.
 //!
-//! `apache-avro` checks the schema. The import then reads its JSON, which also has what the library drops: attributes, unknown logical
-//! types, the order of keys. Named types are expanded where they are used. Attributes `runi:*`, which [`crate::export::avro`] writes,
-//! restore the rest of a contract.
+//! `apache-avro` checks the schema. The import then reads its JSON, which also has what the library
+//! drops: attributes, unknown logical types, the order of keys. Named types are expanded where they
+//! are used. Attributes `runi:*`, which [`crate::export::avro`] writes, restore the rest of a
+//! contract.
 //!
 //! See the [Avro specification](https://avro.apache.org/docs/1.12.0/specification/).
 
@@ -69,7 +70,8 @@ pub(super) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, Impor
     )
 }
 
-/// Converts a protocol (`.avpr`) to a union of its types. Its messages are ignored; an `error` is a record.
+/// Converts a protocol (`.avpr`) to a union of its types. Its messages are ignored; an `error` is a
+/// record.
 fn protocol_types(schema: Value) -> Value {
     let types = schema
         .as_object()
@@ -144,7 +146,8 @@ struct AvroReader<'v> {
 }
 
 impl<'v> AvroReader<'v> {
-    /// Collects all named definitions below a schema. The recursion is bounded, since `serde_json` accepts at most 128 levels.
+    /// Collects all named definitions below a schema. The recursion is bounded, since `serde_json`
+    /// accepts at most 128 levels.
     fn define(&mut self, schema: &'v Value, around: &str) {
         match schema {
             Value::Array(branches) => branches

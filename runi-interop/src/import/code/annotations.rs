@@ -1,6 +1,7 @@
 //! Converts tags and attributes to contract syntax, and parses that with the contract parser.
 //!
-//! So sources support all tags of the language, with the same arguments and the same suggestions in error messages.
+//! So sources support all tags of the language, with the same arguments and the same suggestions in
+//! error messages.
 
 use crate::import::bound::BoundKind;
 use runi_lang::lower;
@@ -21,7 +22,8 @@ pub(in crate::import) struct CodeAnnotation {
 pub(in crate::import) enum AnnotationKind {
     /// A field's tag, as a contract writes it: `@pii(email)`.
     Tag(String),
-    /// A tag that follows from something else, such as a validator. An explicit tag takes precedence.
+    /// A tag that follows from something else, such as a validator. An explicit tag takes
+    /// precedence.
     Implied(String),
     /// A contract's tag: `@rule "positive": a > 0`.
     Contract(String),
@@ -113,7 +115,8 @@ pub(super) fn parse_field(
     field
 }
 
-/// A default as an argument of `@default`. Numbers, booleans, null and function calls stay as they are; everything else is quoted.
+/// A default as an argument of `@default`. Numbers, booleans, null and function calls stay as they
+/// are; everything else is quoted.
 fn default_argument(ty: &DataType, value: &str) -> Option<String> {
     let bare = ty.is_numeric()
         || matches!(ty, DataType::Boolean)
@@ -177,7 +180,8 @@ pub(super) fn parse_type(
     }
 }
 
-/// Parses a text with one contract. `pieces` maps its offsets to ranges of the source, so that problems are reported there.
+/// Parses a text with one contract. `pieces` maps its offsets to ranges of the source, so that
+/// problems are reported there.
 fn parse_contract(
     path: &str,
     text: &str,

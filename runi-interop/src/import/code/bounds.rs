@@ -1,4 +1,5 @@
-//! Converts bounds and lists of values once the type of the field is known: to a `@range` or `@length`, an enum or a rule.
+//! Converts bounds and lists of values once the type of the field is known: to a `@range` or
+//! `@length`, an enum or a rule.
 
 use super::annotations::{AnnotationBound, AnnotationKind, CodeAnnotation};
 use runi_lang::syntax::write;
@@ -39,7 +40,8 @@ fn literal(ty: &DataType, value: &str) -> String {
     }
 }
 
-/// Replaces bounds and lists of values with tags and rules that fit the type. For text, a list of values changes the type to an enum.
+/// Replaces bounds and lists of values with tags and rules that fit the type. For text, a list of
+/// values changes the type to an enum.
 pub(super) fn convert_conditions(
     path: &str,
     name: &str,

@@ -308,7 +308,8 @@ impl<'a> TypeResolver<'a> {
     }
 }
 
-/// The names of the tags that a nested field loses. `@required` is reported once for the whole column instead.
+/// The names of the tags that a nested field loses. `@required` is reported once for the whole
+/// column instead.
 fn lost_tags(field: &Field) -> Vec<&'static str> {
     let Field {
         rules,
@@ -352,7 +353,8 @@ fn lost_tags(field: &Field) -> Vec<&'static str> {
         .collect()
 }
 
-/// Adds the sensitivity of a nested field to its column. Masks stay behind, since they fit only the nested field.
+/// Adds the sensitivity of a nested field to its column. Masks stay behind, since they fit only the
+/// nested field.
 fn merge_sensitivity(up: &mut Sensitivity, part: &Sensitivity) {
     if up.pii.is_none() {
         up.pii.clone_from(&part.pii);

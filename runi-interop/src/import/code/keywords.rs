@@ -1,4 +1,5 @@
-//! The keywords of `runi:"…"` in Go and `#[runi(…)]` in Rust: all tags of the language, and a few that only sources have.
+//! The keywords of `runi:"…"` in Go and `#[runi(…)]` in Rust: all tags of the language, and a few
+//! that only sources have.
 
 use super::annotations::AnnotationKind;
 use runi_lang::syntax::write;

@@ -1,4 +1,5 @@
-//! Collects the members of a struct that become columns. Flattened members are replaced by their own members.
+//! Collects the members of a struct that become columns. Flattened members are replaced by their
+//! own members.
 
 use super::resolve::TypeResolver;
 use super::{DeclKind, SourceType, StructMember, TypeDecl};
@@ -154,8 +155,8 @@ impl<'a> TypeResolver<'a> {
         true
     }
 
-    /// Resolves duplicate column names as `encoding/json` does: the outermost member wins, then the one whose tag sets the name. If several
-    /// remain, all are left out.
+    /// Resolves duplicate column names as `encoding/json` does: the outermost member wins, then the
+    /// one whose tag sets the name. If several remain, all are left out.
     pub(super) fn resolve_name_conflicts(
         &mut self,
         candidates: Vec<CandidateMember<'a>>,

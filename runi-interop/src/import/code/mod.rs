@@ -1,6 +1,7 @@
 //! The common part of the Go and Rust imports: named types, their members, tags and attributes.
 //!
-//! The reader of each language converts a file to [`TypeDecl`]s, and [`resolve`] converts these to contracts.
+//! The reader of each language converts a file to [`TypeDecl`]s, and [`resolve`] converts these to
+//! contracts.
 
 mod annotations;
 mod bounds;
@@ -42,7 +43,8 @@ pub(super) struct TypeDecl {
     /// Tags for the contract.
     pub(super) annotations: Vec<CodeAnnotation>,
     pub(super) kind: DeclKind,
-    /// Whether it belongs to another file of the package. Such a type can be used, but does not become a contract.
+    /// Whether it belongs to another file of the package. Such a type can be used, but does not
+    /// become a contract.
     pub(super) is_from_other_file: bool,
 }
 

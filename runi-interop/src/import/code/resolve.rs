@@ -1,4 +1,5 @@
-//! Converts named types to contracts and checks them with the compiler. Errors are reported at the matching location in the source.
+//! Converts named types to contracts and checks them with the compiler. Errors are reported at the
+//! matching location in the source.
 
 use super::annotations::{self, AnnotationKind, CodeAnnotation, tag_name};
 use super::columns::AnnotatedColumn;
@@ -55,7 +56,8 @@ pub(in crate::import) fn resolve(
         .collect();
     if resolver.too_large {
         let message = format!(
-            "the types have more than {MAX_FIELDS} fields, or are nested more than {MAX_DEPTH} levels deep"
+            "the types have more than {MAX_FIELDS} fields, or are nested more than {MAX_DEPTH} \
+             levels deep"
         );
         return Err(ImportError::too_large(format, message));
     }

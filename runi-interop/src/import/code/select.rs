@@ -8,7 +8,8 @@ use runi_model::diagnostics::interop::foreign_type;
 use std::collections::BTreeSet;
 
 impl<'a> TypeResolver<'a> {
-    /// Returns the requested types. By default, these are the types that no other type uses, and those that already have a contract.
+    /// Returns the requested types. By default, these are the types that no other type uses, and
+    /// those that already have a contract.
     pub(super) fn select_types(
         &mut self,
         decls: &'a [TypeDecl],
@@ -87,7 +88,8 @@ impl<'a> TypeResolver<'a> {
             DeclKind::Enum(_) | DeclKind::Other(_) => Vec::new(),
         };
 
-        // In `a, b struct { … }`, several fields share one anonymous type. Each level of this would double the work.
+        // In `a, b struct { … }`, several fields share one anonymous type. Each level of this would
+        // double the work.
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         while let Some(source_type) = todo.pop() {
             match source_type {

@@ -1,10 +1,11 @@
-//! Types that code of their own writes, such as a method `MarshalJSON` in Go or an `impl Serialize` in Rust.
+//! Types that code of their own writes, such as a method `MarshalJSON` in Go or an `impl Serialize`
+//! in Rust.
 
 use super::{DeclKind, SourceDeclarations, SourceType};
 use crate::ConversionLoss;
 
-/// Replaces a type whose data does not have its fields. A struct that no other type contains keeps its fields, with a loss: usually its code only
-/// adds or changes some of them.
+/// Replaces a type whose data does not have its fields. A struct that no other type contains keeps
+/// its fields, with a loss: usually its code only adds or changes some of them.
 pub(in crate::import) fn replace_serialized_type(
     source: &mut SourceDeclarations,
     name: &str,

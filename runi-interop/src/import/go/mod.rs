@@ -359,7 +359,8 @@ impl<'t> GoReader<'t> {
         let tag = field.child_by_field_name("tag");
         for name in names {
             let (range, word) = (Self::range_of(name), self.text_of(name));
-            // `encoding/json` ignores unexported fields, but not the exported fields of an unexported embedded struct.
+            // `encoding/json` ignores unexported fields, but not the exported fields of an
+            // unexported embedded struct.
             if !embedded && !word.starts_with(char::is_uppercase) {
                 continue;
             }

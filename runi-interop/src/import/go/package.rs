@@ -1,4 +1,5 @@
-//! Reads the other files of a Go package, for types that the imported file uses but does not declare.
+//! Reads the other files of a Go package, for types that the imported file uses but does not
+//! declare.
 
 use super::facts::GoFileFacts;
 use super::{GoReader, package_name, parse};
@@ -12,7 +13,8 @@ const MAX_FILES: usize = 500;
 /// Larger files are skipped.
 const MAX_BYTES: u64 = 4 << 20;
 
-/// Adds the types from the other files of the package. Files with syntax errors are skipped, since nobody asked to import them.
+/// Adds the types from the other files of the package. Files with syntax errors are skipped, since
+/// nobody asked to import them.
 pub(super) fn add_other_files(
     source: &mut SourceDeclarations,
     facts: &mut GoFileFacts,

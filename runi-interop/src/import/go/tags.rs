@@ -110,7 +110,8 @@ pub(super) fn read(
     true
 }
 
-/// Reads the name of the column. JSON takes precedence, then CSV and databases. Returns `false` if JSON leaves the field out.
+/// Reads the name of the column. JSON takes precedence, then CSV and databases. Returns `false` if
+/// JSON leaves the field out.
 fn read_column_name(pairs: &[StructTag], member: &mut StructMember) -> bool {
     for key in ["json", "csv", "db"] {
         let Some(pair) = pairs.iter().find(|pair| pair.key == key) else {
@@ -135,7 +136,8 @@ fn read_column_name(pairs: &[StructTag], member: &mut StructMember) -> bool {
                 "omitempty" | "omitzero" => member.optional = true,
                 "inline" => member.flatten = true,
                 "string" => {
-                    let loss = "the option `string` is dropped: contracts do not define how JSON is written";
+                    let loss = "the option `string` is dropped: contracts do not define how JSON \
+                         is written";
                     annotate(member, pair, AnnotationKind::Loss(loss.to_owned()));
                 }
                 _ => {}

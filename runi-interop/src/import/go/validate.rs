@@ -88,7 +88,11 @@ pub(super) fn read(
         let (word, value) = item.split_once('=').unwrap_or((item, ""));
         if matches!(word, "dive" | "keys") {
             member.annotations.push(CodeAnnotation {
-                meaning: AnnotationKind::Loss("the validators of its items are dropped: contracts keep only the type of items".to_owned()),
+                meaning: AnnotationKind::Loss(
+                    "the validators of its items are dropped: \
+                     contracts keep only the type of items"
+                        .to_owned(),
+                ),
                 range,
             });
             return;

@@ -1,4 +1,5 @@
-//! Reads `oneOf` and `anyOf`: a single alternative is merged into the schema, several are read as one type that can hold them all.
+//! Reads `oneOf` and `anyOf`: a single alternative is merged into the schema, several are read as
+//! one type that can hold them all.
 
 use super::files::SchemaRef;
 use super::merged::{MergedSchema, join};
@@ -87,7 +88,11 @@ impl<'f> SchemaReader<'_, 'f> {
                     self.add_loss(
                         list,
                         position.path,
-                        format!("contracts cannot express that one of {} conditions must be true; it is not checked", several.len()),
+                        format!(
+                            "contracts cannot express that one of {} conditions must be \
+                             true; it is not checked",
+                            several.len()
+                        ),
                     );
                 }
                 several => found = Some(self.common_type(several, list, position)),
@@ -141,7 +146,10 @@ impl<'f> SchemaReader<'_, 'f> {
                     self.add_loss(
                         list,
                         position.path,
-                        format!("{count} alternatives are merged into one struct with the fields of all; which one applies is not checked"),
+                        format!(
+                            "{count} alternatives are merged into one struct with the fields \
+                             of all; which one applies is not checked"
+                        ),
                     );
                 } else if names.len() > 1 && !values {
                     self.add_loss(

@@ -22,8 +22,8 @@ pub(super) fn contract(
     at: SchemaRef<'_>,
     name: &str,
 ) -> Option<Contract> {
-    // Find the greatest depth at which the types stay within the limit. So all fields are kept up to one depth, instead of a few fields
-    // down to their last detail.
+    // Find the greatest depth at which the types stay within the limit. So all fields are kept up
+    // to one depth, instead of a few fields down to their last detail.
     let mut depth = 1;
     while depth < MAX_DEPTH {
         let mut trial = DocumentReader::default();
@@ -86,7 +86,11 @@ impl<'f> SchemaReader<'_, 'f> {
             self.add_loss(
                 at,
                 "",
-                format!("`{name}` is renamed to `{}`: a contract's name consists of letters, digits and `_`", contract.name),
+                format!(
+                    "`{name}` is renamed to `{}`: a contract's name consists of letters, \
+                     digits and `_`",
+                    contract.name
+                ),
             );
         }
 
@@ -205,7 +209,11 @@ impl<'f> SchemaReader<'_, 'f> {
             self.add_loss(
                 at,
                 "",
-                format!("optional properties that cannot be null in JSON can be null in the contract: {}{more}", never_null.join(", ")),
+                format!(
+                    "optional properties that cannot be null in JSON can be null in the \
+                     contract: {}{more}",
+                    never_null.join(", ")
+                ),
             );
         }
     }
@@ -255,7 +263,12 @@ impl<'f> SchemaReader<'_, 'f> {
                     DocumentValue::Bool(true) => {}
                     DocumentValue::Bool(false) => contract.drift.extra = OnFail::Fail,
                     _ if at.node.entries().is_some_and(|entries| entries.is_empty()) => {}
-                    _ => self.add_loss(at, key, "the type of additional properties is dropped: contracts describe only named columns"),
+                    _ => self.add_loss(
+                        at,
+                        key,
+                        "the type of additional properties is dropped: \
+                         contracts describe only named columns",
+                    ),
                 }
             }
         }

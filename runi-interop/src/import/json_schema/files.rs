@@ -1,6 +1,7 @@
 //! Loads the document and the files that it references, and resolves `$ref`.
 //!
-//! Only files in the workspace or repository of the document are read, or else in its own directory. Nothing is fetched from the network.
+//! Only files in the workspace or repository of the document are read, or else in its own
+//! directory. Nothing is fetched from the network.
 //!
 //! See the [JSON Pointer syntax (RFC 6901)](https://www.rfc-editor.org/rfc/rfc6901).
 
@@ -60,7 +61,8 @@ struct SchemaFile {
 /// All files of an import. The first one is the document itself.
 pub(super) struct SchemaFiles {
     files: Vec<SchemaFile>,
-    /// Maps a file and the file part of one of its references to the referenced file, or to the reason why there is none.
+    /// Maps a file and the file part of one of its references to the referenced file, or to the
+    /// reason why there is none.
     targets: HashMap<(usize, String), Result<usize, SchemaRefError>>,
 }
 
@@ -245,7 +247,8 @@ impl SchemaFiles {
     }
 }
 
-/// The directory in which a schema can reference files: its workspace or repository, or else its own directory.
+/// The directory in which a schema can reference files: its workspace or repository, or else its
+/// own directory.
 fn root_directory(directory: PathBuf) -> PathBuf {
     let marked = |dir: &&Path| {
         [".git", "Runi.toml"]

@@ -1,4 +1,5 @@
-//! Merges a schema with everything that applies to the same value: the target of its `$ref`, and the schemas of its `allOf`.
+//! Merges a schema with everything that applies to the same value: the target of its `$ref`, and
+//! the schemas of its `allOf`.
 
 use super::files::{SchemaFiles, SchemaRef};
 use crate::document::{DocumentNode, DocumentReader, DocumentValue};
@@ -29,7 +30,8 @@ pub(super) struct MergedSchema<'f> {
 }
 
 impl<'f> MergedSchema<'f> {
-    /// Merges schemas that apply to the same value. References that cannot be resolved are reported as losses.
+    /// Merges schemas that apply to the same value. References that cannot be resolved are reported
+    /// as losses.
     pub(super) fn new(
         reader: &mut DocumentReader,
         files: &'f SchemaFiles,
@@ -224,7 +226,8 @@ pub(super) fn join(path: &str, key: &str) -> String {
     }
 }
 
-/// Reports a loss. Lines belong to the document itself, so a loss in another file names that file in its message.
+/// Reports a loss. Lines belong to the document itself, so a loss in another file names that file
+/// in its message.
 pub(super) fn add_loss(
     reader: &mut DocumentReader,
     files: &SchemaFiles,

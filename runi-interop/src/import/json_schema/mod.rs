@@ -1,4 +1,5 @@
-//! Imports JSON Schema: drafts 7, 2019-09 and 2020-12, and the parts of draft 4 that are still common.
+//! Imports JSON Schema: drafts 7, 2019-09 and 2020-12, and the parts of draft 4 that are still
+//! common.
 //!
 //! ```text
 //! files         loads the document and the files that it references; resolves `$ref`
@@ -9,8 +10,9 @@
 //! rules         everything else about a field: bounds, patterns, defaults, descriptions
 //! ```
 //!
-//! Keywords `x-runi-…` contain what JSON Schema cannot express, and take precedence over the others. Only top-level fields have rules:
-//! whatever a schema says about nested fields, apart from their types, is reported as a loss.
+//! Keywords `x-runi-…` contain what JSON Schema cannot express, and take precedence over the
+//! others. Only top-level fields have rules: whatever a schema says about nested fields, apart from
+//! their types, is reported as a loss.
 //!
 //! See the [JSON Schema specification](https://json-schema.org/specification).
 
@@ -40,13 +42,15 @@ const FORMAT: &str = "JSON Schema";
 /// The prefix of Runi's own keywords.
 pub(crate) const PREFIX: &str = "x-runi-";
 
-/// The maximum number of types in one contract, including nested ones. Deeper types are read as `string`.
+/// The maximum number of types in one contract, including nested ones. Deeper types are read as
+/// `string`.
 const MAX_PARTS: usize = 2_000;
 
 /// The deepest nesting of types, a little below the limit of the contract parser.
 const MAX_DEPTH: usize = 48;
 
-/// The maximum number of schemas around a type. Each level of objects, items or alternatives adds one or two.
+/// The maximum number of schemas around a type. Each level of objects, items or alternatives adds
+/// one or two.
 const MAX_AROUND: usize = 160;
 
 /// Imports a schema and the local files that it references.
@@ -54,7 +58,8 @@ const MAX_AROUND: usize = 160;
 /// The contracts are not checked yet: [`super::import`] does that.
 ///
 /// # Errors
-/// The text is not valid JSON, does not describe an object, or has keywords with values of the wrong type.
+/// The text is not valid JSON, does not describe an object, or has keywords with values of the
+/// wrong type.
 pub fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     let source = super::text(FORMAT, input.bytes)?;
     let root = DocumentNode::json(FORMAT, &source)?;

@@ -11,7 +11,8 @@ use runi_model::types::DataType;
 use std::collections::HashMap;
 
 impl<'f> SchemaReader<'_, 'f> {
-    /// The type of a nested value, and whether it can be null. All other keywords are reported as losses.
+    /// The type of a nested value, and whether it can be null. All other keywords are reported as
+    /// losses.
     pub(super) fn nested_type(
         &mut self,
         schemas: &[SchemaRef<'f>],
@@ -92,7 +93,8 @@ impl<'f> SchemaReader<'_, 'f> {
             self.is_truncated = true;
             merged.mark_type_as_read();
             let message = format!(
-                "the type is nested more than {} levels deep or has more than {MAX_PARTS} fields; it is read as `string`, which can hold JSON",
+                "the type is nested more than {} levels deep or has more than {MAX_PARTS} \
+                 fields; it is read as `string`, which can hold JSON",
                 self.depth
             );
             self.add_loss(at, position.path, message);
@@ -269,7 +271,8 @@ impl<'f> SchemaReader<'_, 'f> {
     }
 }
 
-/// Whether the loss of a keyword matters: a title that repeats the name and a default of null do not.
+/// Whether the loss of a keyword matters: a title that repeats the name and a default of null do
+/// not.
 fn is_relevant(key: &str, node: &DocumentNode, name: &str) -> bool {
     let plain = |text: &str| {
         text.chars()

@@ -1,4 +1,5 @@
-//! Reads everything about a field except its type: bounds, lengths, patterns, formats, defaults and descriptions.
+//! Reads everything about a field except its type: bounds, lengths, patterns, formats, defaults and
+//! descriptions.
 
 use super::PREFIX;
 use super::files::SchemaRef;
@@ -192,7 +193,8 @@ impl<'f> SchemaReader<'_, 'f> {
             taken(merged, "exclusiveMaximum"),
         );
 
-        // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are flags for the other two keywords.
+        // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are flags for the other two
+        // keywords.
         let flag = |at: Option<SchemaRef<'f>>| {
             at.is_some_and(|at| at.node.kind == DocumentValue::Bool(true))
         };
@@ -226,8 +228,9 @@ impl<'f> SchemaReader<'_, 'f> {
         let mut below = read(below, BoundKind::Below);
 
         let range = if min.is_some() || max.is_some() {
-            // `@range` is inclusive or exclusive for both bounds. If they differ, an exclusive integer bound moves to the next integer. For
-            // other numbers, a rule excludes the bound.
+            // `@range` is inclusive or exclusive for both bounds. If they differ, an exclusive
+            // integer bound moves to the next integer. For other numbers, a rule excludes the
+            // bound.
             for (bound, open, step) in [(&mut min, &mut above, 1), (&mut max, &mut below, -1)] {
                 if bound.is_none() {
                     let next = open
@@ -393,13 +396,15 @@ impl<'f> SchemaReader<'_, 'f> {
     }
 }
 
-/// Converts a bound to the type of the field. For integers, a fractional bound moves to the next integer inside the range.
+/// Converts a bound to the type of the field. For integers, a fractional bound moves to the next
+/// integer inside the range.
 fn bound(text: &str, ty: &DataType, kind: BoundKind) -> Option<String> {
     let value: f64 = text.parse().ok()?;
     if let Some((least, greatest)) = ty.integer_bounds() {
         let whole = match text.parse::<i128>() {
             Ok(whole) => whole,
-            // A fractional exclusive bound excludes the same integers as the next integer outside the range.
+            // A fractional exclusive bound excludes the same integers as the next integer outside
+            // the range.
             Err(_) => {
                 (if matches!(kind, BoundKind::AtLeast | BoundKind::Below) {
                     value.ceil()
@@ -478,7 +483,8 @@ fn default(node: &DocumentNode, ty: &DataType) -> Option<String> {
     }
 }
 
-/// Applies the `x-runi-…` keywords of a property. Returns whether they say if the field is required.
+/// Applies the `x-runi-…` keywords of a property. Returns whether they say if the field is
+/// required.
 pub(super) fn own_field(
     reader: &mut DocumentReader,
     schemas: &[SchemaRef<'_>],

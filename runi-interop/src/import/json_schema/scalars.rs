@@ -55,7 +55,12 @@ impl<'f> SchemaReader<'_, 'f> {
         let texts: Vec<&str> = values.iter().filter_map(|node| node.text()).collect();
         if !texts.is_empty() && texts.len() == values.len() {
             if texts.iter().any(|text| text.contains(['\n', '\r', '\0'])) {
-                self.add_loss(at, position.path, "an enum value contains a line break; the values are read as `string` and not checked");
+                self.add_loss(
+                    at,
+                    position.path,
+                    "an enum value contains a line break; the values \
+                     are read as `string` and not checked",
+                );
                 return DataType::String;
             }
             let mut seen = BTreeSet::new();
@@ -127,7 +132,8 @@ impl<'f> SchemaReader<'_, 'f> {
     }
 }
 
-/// The integer type for a merged schema, by its `format`. Bounds that are the same as those of the type are dropped.
+/// The integer type for a merged schema, by its `format`. Bounds that are the same as those of the
+/// type are dropped.
 pub(super) fn integer(merged: &mut MergedSchema<'_>) -> DataType {
     let bound =
         |merged: &MergedSchema<'_>, key: &str| match merged.peek(key).map(|at| &at.node.kind) {
@@ -168,7 +174,8 @@ pub(super) fn integer(merged: &mut MergedSchema<'_>) -> DataType {
     ty
 }
 
-/// The number type for a merged schema, by its `format`. If `multipleOf` is 0.1, 0.01, …, the type is a decimal.
+/// The number type for a merged schema, by its `format`. If `multipleOf` is 0.1, 0.01, …, the type
+/// is a decimal.
 pub(super) fn number(merged: &mut MergedSchema<'_>) -> DataType {
     let ty = match merged.peek("format").and_then(|at| at.node.text()) {
         Some("float") => Some(DataType::Float32),

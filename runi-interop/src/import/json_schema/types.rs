@@ -42,7 +42,8 @@ impl<'f> SchemaReader<'_, 'f> {
         add_loss(self.reader, self.files, at, path, message);
     }
 
-    /// The type of a merged schema, and whether it can be null. Marks all keywords that determine the type as read.
+    /// The type of a merged schema, and whether it can be null. Marks all keywords that determine
+    /// the type as read.
     pub(super) fn convert_type(
         &mut self,
         merged: &mut MergedSchema<'f>,
@@ -73,7 +74,8 @@ impl<'f> SchemaReader<'_, 'f> {
             return (DataType::String, true);
         }
 
-        // Recursion is detected by the schemas as written, before alternatives are merged into them.
+        // Recursion is detected by the schemas as written, before alternatives are merged into
+        // them.
         let layers = merged.layers.clone();
         let inside = SchemaAncestors {
             layers: &layers,
@@ -225,10 +227,12 @@ fn nesting_problem<'f>(
         }
         ancestors = outer.outer;
     }
-    // Alternatives and items can contain each other many times without being equal to a schema around them.
+    // Alternatives and items can contain each other many times without being equal to a schema
+    // around them.
     (nested >= MAX_AROUND).then_some(
-                "alternatives and items are nested too deeply; they are read as `string`, which can hold JSON",
-)
+        "alternatives and items are nested too deeply; they are read as `string`, which \
+                 can hold JSON",
+    )
 }
 
 const KINDS: [&str; 7] = [

@@ -119,7 +119,8 @@ fn kind(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Result
         );
     }
     if document.has("dataContractSpecification") {
-        let message = "this is a Data Contract Specification, the predecessor of ODCS; convert it with `datacontract export`";
+        let message = "this is a Data Contract Specification, the predecessor of ODCS; convert \
+             it with `datacontract export`";
         return reject(None, message.to_owned());
     }
 
@@ -151,7 +152,8 @@ fn kind(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Result
     Ok(())
 }
 
-/// Reports the name, id and status of the document as losses, unless its only dataset has the same name.
+/// Reports the name, id and status of the document as losses, unless its only dataset has the same
+/// name.
 fn identity(reader: &mut DocumentReader, document: &mut TrackedObject<'_>, schema: &DocumentNode) {
     let (name, id) = (document.node("name"), document.node("id"));
     let items = schema.list().unwrap_or_default();
@@ -163,7 +165,14 @@ fn identity(reader: &mut DocumentReader, document: &mut TrackedObject<'_>, schem
 
     for (key, node) in [("name", name), ("id", id)] {
         if let Some(node) = node.filter(|node| node.scalar() != only) {
-            reader.add_loss(key, node, format!("the document's `{key}` is dropped: each dataset becomes a contract with its own name"));
+            reader.add_loss(
+                key,
+                node,
+                format!(
+                    "the document's `{key}` is dropped: each dataset \
+                 becomes a contract with its own name"
+                ),
+            );
         }
     }
 
@@ -338,7 +347,8 @@ fn ids(schema: &DocumentNode) -> HashMap<String, String> {
     ids
 }
 
-/// Reads `retention`, and `latency` or `freshness` of a timestamp. All other service levels are reported as losses.
+/// Reads `retention`, and `latency` or `freshness` of a timestamp. All other service levels are
+/// reported as losses.
 fn service_level(
     reader: &mut DocumentReader,
     property: &mut TrackedObject<'_>,

@@ -1,7 +1,8 @@
 //! Imports contracts from the Open Data Contract Standard (ODCS) 3.0 to 3.2, in YAML or JSON.
 //!
-//! Each object of `schema` becomes a contract. `customProperties` named `runi.…` contain what ODCS cannot express, and take precedence over
-//! the other properties. Everything that a contract cannot express is a loss with its line.
+//! Each object of `schema` becomes a contract. `customProperties` named `runi.…` contain what ODCS
+//! cannot express, and take precedence over the other properties. Everything that a contract cannot
+//! express is a loss with its line.
 //!
 //! See the [ODCS specification](https://bitol-io.github.io/open-data-contract-standard/).
 
@@ -31,7 +32,8 @@ pub(crate) const PREFIX: &str = "runi.";
 /// Imports a document. The contracts are not checked yet: [`super::import`] does that.
 ///
 /// # Errors
-/// The text is not valid YAML or JSON, is not an ODCS 3 document, has values of the wrong type, or lacks a requested dataset.
+/// The text is not valid YAML or JSON, is not an ODCS 3 document, has values of the wrong type, or
+/// lacks a requested dataset.
 pub fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
     let source = super::text(FORMAT, input.bytes)?;
     let root = DocumentNode::yaml(FORMAT, &source)?;
@@ -90,7 +92,8 @@ fn dataset(
     let name = text::contract_name(&written, false);
     if name != written {
         let message = format!(
-            "`{written}` is renamed to `{name}`: a contract's name consists of letters, digits and `_`"
+            "`{written}` is renamed to `{name}`: a contract's name consists of letters, digits \
+             and `_`"
         );
         reader.add_loss(&object.path("name"), object.node, message);
     }

@@ -1,11 +1,13 @@
-//! Converts types: `logicalType` with its options, and `physicalType`, which differs from server to server.
+//! Converts types: `logicalType` with its options, and `physicalType`, which differs from server to
+//! server.
 
 use crate::document::{DocumentNode, DocumentReader, TrackedObject};
 use crate::text;
 use runi_model::text::quoted;
 use runi_model::types::{DataType, TimeUnit};
 
-/// The type of a property or an item. An unknown type becomes `string`, which is reported as a loss.
+/// The type of a property or an item. An unknown type becomes `string`, which is reported as a
+/// loss.
 pub(super) fn data_type(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> DataType {
     let logical = property.text(reader, "logicalType");
     let physical = property.text(reader, "physicalType").unwrap_or_default();
@@ -231,7 +233,8 @@ fn map(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> DataTyp
     DataType::Map(side("key"), side("value"))
 }
 
-/// The type of a nested property. Everything else about it is lost, since only top-level fields have rules.
+/// The type of a nested property. Everything else about it is lost, since only top-level fields
+/// have rules.
 fn nested(reader: &mut DocumentReader, mut property: TrackedObject<'_>) -> DataType {
     let ty = data_type(reader, &mut property);
     part_losses(reader, &mut property);

@@ -9,8 +9,8 @@ use runi_model::contract::{Classification, Contract, ContractRule, FORMATS, Fiel
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
 
-/// Adds a property to the contract: its field, and its keys, rules and references. `columns` collects the columns of the
-/// primary key, with their positions in the key.
+/// Adds a property to the contract: its field, and its keys, rules and references. `columns`
+/// collects the columns of the primary key, with their positions in the key.
 pub(super) fn property(
     reader: &mut DocumentReader,
     mut property: TrackedObject<'_>,
@@ -245,7 +245,8 @@ fn format(
     }
 }
 
-/// Bounds that are all inclusive or all exclusive become a `@range`. If they are mixed, the exclusive ones become rules.
+/// Bounds that are all inclusive or all exclusive become a `@range`. If they are mixed, the
+/// exclusive ones become rules.
 fn bounds(
     reader: &mut DocumentReader,
     options: &mut TrackedObject<'_>,

@@ -1,8 +1,9 @@
 //! Imports Protocol Buffers.
 //!
-//! `protox` compiles the text and the files that it imports, without `protoc`. Each message that no other message uses becomes a contract.
-//! A proto3 field without `optional` always has a value, so it is required. If the value was not sent, readers see zero, an empty string or
-//! the first value of the enum, so that is the default.
+//! `protox` compiles the text and the files that it imports, without `protoc`. Each message that no
+//! other message uses becomes a contract. A proto3 field without `optional` always has a value, so
+//! it is required. If the value was not sent, readers see zero, an empty string or the first value
+//! of the enum, so that is the default.
 //!
 //! See the [Protobuf language guide](https://protobuf.dev/programming-guides/proto3/).
 
@@ -255,7 +256,11 @@ impl ProtobufReader {
             .zip(1_u32..)
             .any(|(field, n)| field.number() != n)
         {
-            self.add_loss(&full, "the field numbers are dropped: an export numbers the fields from 1, in their order");
+            self.add_loss(
+                &full,
+                "the field numbers are dropped: an export numbers the fields \
+                 from 1, in their order",
+            );
         }
 
         for choice in message.oneofs().filter(|choice| !choice.is_synthetic()) {
@@ -263,7 +268,8 @@ impl ProtobufReader {
                 .fields()
                 .map(|field| field.name().to_owned())
                 .collect();
-            // With a message that is still empty, the rule is there from the start, so that its first field adds none.
+            // With a message that is still empty, the rule is there from the start, so that its
+            // first field adds none.
             let is_choice = names.len() > 1;
             names.retain(|name| contract.field(name).is_some());
             names.sort_by_key(|name| contract.fields.iter().position(|field| field.name == *name));
@@ -272,7 +278,8 @@ impl ProtobufReader {
                     .iter()
                     .map(|name| format!("cast(\"{name}\" is not null as int)"))
                     .collect();
-                // The title has no names of fields, so that it stays the same when there is a new one.
+                // The title has no names of fields, so that it stays the same when there is a new
+                // one.
                 let title = format!("at most one `{}`", choice.name());
                 contract.rules.push(ContractRule {
                     title,
@@ -285,7 +292,8 @@ impl ProtobufReader {
         Ok(contract)
     }
 
-    /// Whether a field holds an empty message, which has no columns yet. With its first field, it becomes a new column, as it is in Protobuf.
+    /// Whether a field holds an empty message, which has no columns yet. With its first field, it
+    /// becomes a new column, as it is in Protobuf.
     fn leaves_out(&mut self, field: &FieldDescriptor, at: &str) -> bool {
         let is_left_out = !field.is_map()
             && matches!(field.kind(), Kind::Message(message) if is_empty(&message, &mut Vec::new()));
@@ -307,7 +315,8 @@ impl ProtobufReader {
         if implied || descriptor.cardinality() == Cardinality::Required && !field_type.nullable {
             field.rules.required = Some(None);
         }
-        // The enums of proto3 are open: readers must expect values that the schema does not list yet.
+        // The enums of proto3 are open: readers must expect values that the schema does not list
+        // yet.
         if field.ty.has_enum() && descriptor.parent_file().syntax() == Syntax::Proto3 {
             field.rules.enumeration = Some(OnFail::Warn);
         }
@@ -474,7 +483,11 @@ impl ProtobufReader {
             | "google.protobuf.Value"
             | "google.protobuf.ListValue" => json(self, &format!("`{full}`")),
             "confluent.type.Decimal" => {
-                self.add_loss(at, "each value has its own scale, so the number is read as text; change the type to `decimal(…)`");
+                self.add_loss(
+                    at,
+                    "each value has its own scale, so the number is read as text; \
+                     change the type to `decimal(…)`",
+                );
                 FieldType::nullable(DataType::String)
             }
             "google.type.Date" => FieldType::nullable(DataType::Date),
@@ -518,8 +531,9 @@ impl ProtobufReader {
     }
 }
 
-/// Whether a message has no fields, or only empty messages. `google.protobuf.Empty` does not count, because it never gets a field. `open` has
-/// the names of the enclosing messages, because messages can contain themselves.
+/// Whether a message has no fields, or only empty messages. `google.protobuf.Empty` does not count,
+/// because it never gets a field. `open` has the names of the enclosing messages, because messages
+/// can contain themselves.
 fn is_empty(message: &MessageDescriptor, open: &mut Vec<String>) -> bool {
     let name = message.full_name();
     if name == "google.protobuf.Empty" || open.iter().any(|open| open == name) {

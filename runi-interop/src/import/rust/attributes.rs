@@ -243,7 +243,8 @@ fn attribute_items(
             let items = split_items(&list.tokens);
             if let Some(invalid) = items.iter().find(|word| word.name.is_empty()) {
                 let message = format!(
-                    "`#[{name}(…)]` must contain a list of `word`, `word = value` or `word(values)`"
+                    "`#[{name}(…)]` must contain a list of `word`, `word = value` or \
+                     `word(values)`"
                 );
                 problems.push(Diagnostic::new(
                     &FOREIGN_VALUE,
@@ -306,7 +307,8 @@ fn is(token: &TokenTree, c: char) -> bool {
     matches!(token, TokenTree::Punct(punct) if punct.as_char() == c)
 }
 
-/// The value of a string literal, or else the tokens without spaces. Also returns whether it was a string literal.
+/// The value of a string literal, or else the tokens without spaces. Also returns whether it was a
+/// string literal.
 fn plain_text(tokens: &[TokenTree]) -> (String, bool) {
     if let [TokenTree::Literal(literal)] = tokens
         && let syn::Lit::Str(text) = syn::Lit::new(literal.clone())

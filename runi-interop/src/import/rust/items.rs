@@ -4,7 +4,8 @@ use proc_macro2::{Delimiter, Ident, Span, TokenStream, TokenTree};
 
 /// The deepest nesting of brackets in a type, including `<` and `>`.
 const MAX_DEPTH: usize = 100;
-/// The maximum number of tokens between two commas. Real fields are much shorter, and the limit also bounds the recursion of the parser.
+/// The maximum number of tokens between two commas. Real fields are much shorter, and the limit
+/// also bounds the recursion of the parser.
 const MAX_TOKENS: usize = 4_000;
 
 /// A declaration of a type.
@@ -27,7 +28,8 @@ impl RustTypeItem {
 /// The position of a syntax error, and its message.
 type SyntaxError = (Span, String);
 
-/// Finds all types that a file declares, including those in modules, except for tests. Also returns the names of types with an `impl Serialize`.
+/// Finds all types that a file declares, including those in modules, except for tests. Also returns
+/// the names of types with an `impl Serialize`.
 pub(super) fn find(tokens: TokenStream) -> Result<(Vec<RustTypeItem>, Vec<String>), SyntaxError> {
     let mut found = Vec::new();
     let mut serialized = Vec::new();

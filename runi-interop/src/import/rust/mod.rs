@@ -1,7 +1,7 @@
 //! Imports Rust structs, with their attributes `serde` and `#[runi(…)]`. The code is not compiled.
 //!
-//! Only structs, enums and type aliases are parsed, each after a check of its depth. So function bodies cost no time and cannot overflow
-//! the stack.
+//! Only structs, enums and type aliases are parsed, each after a check of its depth. So function
+//! bodies cost no time and cannot overflow the stack.
 
 mod attributes;
 mod case;
@@ -26,8 +26,8 @@ use syn::ext::IdentExt;
 
 const FORMAT: &str = "Rust";
 
-/// The parser recurses as deep as types are nested. [`items`] limits that, but default stacks are still too small. Only the part that is
-/// used takes memory.
+/// The parser recurses as deep as types are nested. [`items`] limits that, but default stacks are
+/// still too small. Only the part that is used takes memory.
 const STACK: usize = 256 << 20;
 
 pub(super) fn import(input: &ImportInput<'_>) -> Result<ImportedContracts, ImportError> {
@@ -95,7 +95,8 @@ fn range(span: Span) -> TextRange {
 
 struct RustReader<'a> {
     path: &'a str,
-    /// The names of all declared types. They take precedence over well-known types with the same name.
+    /// The names of all declared types. They take precedence over well-known types with the same
+    /// name.
     names: BTreeSet<String>,
     source: SourceDeclarations,
 }

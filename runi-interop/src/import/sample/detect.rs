@@ -1,4 +1,5 @@
-//! Finds the arguments with which a source reads a sample: its encoding, its delimiter, its root, its sheet, and its notation.
+//! Finds the arguments with which a source reads a sample: its encoding, its delimiter, its root,
+//! its sheet, and its notation.
 
 use super::value::NULL_WORDS;
 use crate::error::ImportError;
@@ -52,7 +53,11 @@ pub(super) fn detect(
             let text = detect_text(path)?;
             found.location.shape.encoding = text.encoding.map(str::to_owned);
             if text.encoding == Some("windows-1252") {
-                found.remarks.push("the text is not UTF-8, and its bytes do not tell its code page; check its accented letters".to_owned());
+                found.remarks.push(
+                    "the text is not UTF-8, and its bytes do not tell its code \
+                     page; check its accented letters"
+                        .to_owned(),
+                );
             }
             if format == ImportFormat::Json {
                 found.location.shape.root = root(&text.start, &found.location.path);
@@ -157,8 +162,9 @@ impl DetectedFormat {
                     .any(|text| notation::timestamp(&dmy, text) != notation::timestamp(&mdy, text))
         };
         if found.date_order.is_none() && columns.iter().any(is_open) {
-            let remark = "the rows do not show whether dates start with the day or the month, so they stay text; change their type to `date`, \
-                          and write `date_order=dmy` or `date_order=mdy` in the source";
+            let remark = "the rows do not show whether dates start with the day or the month, so \
+                 they stay text; change their type to `date`, and write `date_order=dmy` or \
+                 `date_order=mdy` in the source";
             self.remarks.push(remark.to_owned());
         }
 
@@ -215,15 +221,17 @@ fn first_texts(location: &DataLocation, path: &Path) -> Result<Vec<Vec<String>>,
         .collect())
 }
 
-/// A timestamp with all of its parts. People leave the seconds out, and a sheet has no time at midnight.
+/// A timestamp with all of its parts. People leave the seconds out, and a sheet has no time at
+/// midnight.
 fn whole_timestamp(notation: &ValueNotation, text: &str) -> Option<String> {
     let text = notation::timestamp(notation, text)?;
     let rest = "2026-01-01T00:00:00".get(text.len()..).unwrap_or_default();
     Some(text + rest)
 }
 
-/// The number of lines above the header, and the delimiter, if the text starts with a title. Those lines have fewer values than the header,
-/// whose cells are all names, and the next line has a number or a date.
+/// The number of lines above the header, and the delimiter, if the text starts with a title. Those
+/// lines have fewer values than the header, whose cells are all names, and the next line has a
+/// number or a date.
 fn below_title(text: &[u8]) -> Option<(u32, u8)> {
     let lines: Vec<&[u8]> = text.split(|byte| *byte == b'\n').take(30).collect();
     let is_value = |cell: &&[u8]| {
@@ -272,7 +280,8 @@ fn delimiter(text: &[u8]) -> u8 {
         .unwrap_or(b',')
 }
 
-/// The root of the records in the start of a JSON file: the array of objects with the most bytes. `None` for JSON lines.
+/// The root of the records in the start of a JSON file: the array of objects with the most bytes.
+/// `None` for JSON lines.
 fn root(text: &[u8], path: &str) -> Option<Vec<String>> {
     let text = text.trim_ascii();
     let (line, rest) = text.split_at(
@@ -294,9 +303,11 @@ fn root(text: &[u8], path: &str) -> Option<Vec<String>> {
         _ => return None,
     }
 
-    // The text may end in the middle, so no parser reads it. `keys` has an entry for each open bracket.
+    // The text may end in the middle, so no parser reads it. `keys` has an entry for each open
+    // bracket.
     let (mut keys, mut last_text, mut at): (Vec<Option<String>>, _, _) = (Vec::new(), None, 0);
-    // The size and the keys of the largest array so far, and the start and the keys of the current one.
+    // The size and the keys of the largest array so far, and the start and the keys of the current
+    // one.
     let (mut best, mut open) = ((0, Vec::new()), None::<(usize, Vec<String>)>);
     while let Some(rest @ [byte, ..]) = text.get(at..) {
         match byte {

@@ -1,4 +1,5 @@
-//! Reads samples in JSON, with one object per line. The engine converts arrays and documents to such lines.
+//! Reads samples in JSON, with one object per line. The engine converts arrays and documents to
+//! such lines.
 
 use super::shape::JsonShape;
 use super::{SampleStatistics, SampledColumn, limit_memory};
@@ -199,7 +200,8 @@ pub(super) fn guess_type(column: &SampledColumn) -> (DataType, Vec<String>) {
         ty,
         DataType::Date | DataType::Time | DataType::Timestamp { .. }
     );
-    // In JSON, strings stay strings, even if they look like numbers or like words for null. Only dates and times are recognized.
+    // In JSON, strings stay strings, even if they look like numbers or like words for null. Only
+    // dates and times are recognized.
     if kinds.texts > 0 && !(is_temporal && column.profile.nulls().is_empty()) {
         return (DataType::String, Vec::new());
     }

@@ -1,8 +1,10 @@
 //! Guesses contracts from samples of data, and tells how certain each guess is.
 //!
-//! The readers of the engine read CSV, Parquet and Arrow; JSON is read line by line. All of them work in batches, so files can have any
-//! size. The guessed contract accepts every row that was read. Beyond that, guesses are careful: digits with leading zeros stay text, a
-//! single value of another type makes the whole column text, few rows prove nothing, and ranges and personal data are only suggested.
+//! The readers of the engine read CSV, Parquet and Arrow; JSON is read line by line. All of them
+//! work in batches, so files can have any size. The guessed contract accepts every row that was
+//! read. Beyond that, guesses are careful: digits with leading zeros stay text, a single value of
+//! another type makes the whole column text, few rows prove nothing, and ranges and personal data
+//! are only suggested.
 
 mod detect;
 mod guess;
@@ -149,7 +151,8 @@ fn read_with_engine(
         ));
     }
     if !has_schema && is_row(&sample.columns) {
-        let message = "the first line looks like a row, but it must have the names of the columns; add them to the file";
+        let message = "the first line looks like a row, but it must have the names of the \
+             columns; add them to the file";
         return Err(ImportError::unreadable(format.name(), message, None));
     }
 
@@ -187,7 +190,8 @@ fn read_with_engine(
     Ok(sample)
 }
 
-/// Whether the names of the columns are values, which could be personal data. Years can be names, but not of the first column.
+/// Whether the names of the columns are values, which could be personal data. Years can be names,
+/// but not of the first column.
 fn is_row(columns: &[SampledColumn]) -> bool {
     let is_value = |column: &SampledColumn| value::classify(&column.name) != value::ValueKind::Text;
     columns.first().is_some_and(is_value)
@@ -196,7 +200,8 @@ fn is_row(columns: &[SampledColumn]) -> bool {
             .any(|column| value::format(&column.name).is_some())
 }
 
-/// Limits the memory of all columns together. The first columns have priority, because keys are usually among them.
+/// Limits the memory of all columns together. The first columns have priority, because keys are
+/// usually among them.
 fn limit_memory(columns: &mut [SampledColumn]) {
     let mut left = profile::MAX_HASHES;
     for column in columns {

@@ -7,7 +7,8 @@ use runi_model::types::{DataType, TimeUnit};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// The maximum number of distinct values whose hashes are stored, to find duplicates. All columns share it.
+/// The maximum number of distinct values whose hashes are stored, to find duplicates. All columns
+/// share it.
 pub(super) const MAX_HASHES: usize = 2_000_000;
 /// The maximum number of distinct values that are stored as text, to find enums.
 const MAX_DISTINCT_VALUES: usize = 24;
@@ -114,7 +115,8 @@ impl ValueProfile {
         }
     }
 
-    /// Removes the hashes if there are more than `most`. Returns how many hashes are left for other columns.
+    /// Removes the hashes if there are more than `most`. Returns how many hashes are left for other
+    /// columns.
     pub(super) fn limit_hashes(&mut self, most: usize) -> usize {
         if self.hashes.len() > most {
             self.has_too_many_hashes = true;
@@ -169,7 +171,8 @@ impl ValueProfile {
             .map(|(format, _)| *format)
     }
 
-    /// The words that mean null, since all other values of the column have the same type, which is not text.
+    /// The words that mean null, since all other values of the column have the same type, which is
+    /// not text.
     pub(super) fn nulls(&self) -> Vec<String> {
         if self.common_type().is_some() {
             self.null_words.keys().cloned().collect()
@@ -235,7 +238,8 @@ impl ValueProfile {
             .map(|(_, ty)| ty)
     }
 
-    /// Guesses the type. Also returns a remark if the values are text, but many of them look like another type.
+    /// Guesses the type. Also returns a remark if the values are text, but many of them look like
+    /// another type.
     pub(super) fn guess_type(&self) -> (DataType, Vec<String>) {
         if let Some(ty) = self.common_type() {
             return (ty, Vec::new());
@@ -244,7 +248,8 @@ impl ValueProfile {
         if self.digit_strings > 0 && self.digit_strings + self.integers == self.values {
             let count = self.digit_strings;
             let remark = format!(
-                "only digits, but {count} values would change as numbers (leading zeros, or too many digits)"
+                "only digits, but {count} values would change as numbers (leading zeros, or too \
+                 many digits)"
             );
             return (DataType::String, vec![remark]);
         }

@@ -1,4 +1,5 @@
-//! Collects the types of nested JSON values. The time is linear in the size of the values, and the memory is limited.
+//! Collects the types of nested JSON values. The time is linear in the size of the values, and the
+//! memory is limited.
 
 use crate::import::MAX_DEPTH;
 use runi_model::types::DataType;

@@ -12,7 +12,8 @@ pub(super) const NULL_WORDS: &[&str] = &[
 pub(super) enum ValueKind {
     /// A whole number without leading zeros, of 64 bits.
     Integer(i128),
-    /// Digits that would change as a number: with a leading zero, with a plus sign, or too many of them.
+    /// Digits that would change as a number: with a leading zero, with a plus sign, or too many of
+    /// them.
     DigitString,
     /// A number, with the count of digits before and after the point.
     Decimal(u8, u8),

@@ -36,7 +36,8 @@ pub(super) fn add_check(
     title: Option<String>,
     expr: &Expr,
 ) -> Result<(), CheckConstraintError> {
-    // PostgreSQL and MySQL generate names for checks without a name: `orders_side_check`, `orders_chk_1`.
+    // PostgreSQL and MySQL generate names for checks without a name: `orders_side_check`,
+    // `orders_chk_1`.
     let title = title.filter(|title| !title.contains("_check") && !title.contains("_chk_"));
     let mut expr = expr;
     while let Expr::Nested(inner) = expr {

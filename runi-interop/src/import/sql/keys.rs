@@ -89,15 +89,29 @@ impl SqlReader {
 
         match (columns, referred.as_slice()) {
             ([column], [target]) => {
-                let column = find_column(contract, &column.value).unwrap_or_else(|| column.value.clone());
-                contract.references.push(ForeignKey { column, contract: other, target: target.clone(), on_fail: None });
+                let column =
+                    find_column(contract, &column.value).unwrap_or_else(|| column.value.clone());
+                contract.references.push(ForeignKey {
+                    column,
+                    contract: other,
+                    target: target.clone(),
+                    on_fail: None,
+                });
             }
-            (_, []) => {
-                self.add_loss(at, format!("the reference to `{other}` is dropped: it names no column, and the key of the table is unknown"))
-            }
+            (_, []) => self.add_loss(
+                at,
+                format!(
+                    "the reference to `{other}` is dropped: it names no \
+                     column, and the key of the table is unknown"
+                ),
+            ),
             _ => self.add_loss(
                 at,
-                format!("the reference over {} columns to `{other}` is dropped: `@references` supports only one column", columns.len()),
+                format!(
+                    "the reference over {} columns to `{other}` is dropped: `@references` \
+                     supports only one column",
+                    columns.len()
+                ),
             ),
         }
     }

@@ -1,4 +1,5 @@
-//! Supports DuckDB's `MAP(key, value)`, which `sqlparser` cannot parse: it is rewritten to a struct with two special field names.
+//! Supports DuckDB's `MAP(key, value)`, which `sqlparser` cannot parse: it is rewritten to a struct
+//! with two special field names.
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 

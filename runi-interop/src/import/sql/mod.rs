@@ -1,7 +1,8 @@
 //! Imports `create table` statements.
 //!
-//! Each table becomes a contract. As in database dumps, keys and comments can follow later, in `alter table`, `create unique index` and
-//! `comment on`. All other statements are reported as losses, even if they cannot be parsed.
+//! Each table becomes a contract. As in database dumps, keys and comments can follow later, in
+//! `alter table`, `create unique index` and `comment on`. All other statements are reported as
+//! losses, even if they cannot be parsed.
 
 mod check;
 mod keys;
@@ -138,7 +139,8 @@ fn part_name(part: &ObjectNamePart) -> String {
     }
 }
 
-/// The name of a field, as the contract writes it. An exact match takes precedence over one in another case.
+/// The name of a field, as the contract writes it. An exact match takes precedence over one in
+/// another case.
 fn find_column(contract: &Contract, column: &str) -> Option<String> {
     let exact = contract.fields.iter().find(|field| field.name == column);
     exact
@@ -154,7 +156,8 @@ fn find_column(contract: &Contract, column: &str) -> Option<String> {
 struct SqlReader {
     types: types::SqlTypeMapper,
     contracts: Vec<Contract>,
-    /// The names of tables, in lower case and with their schemas, and the indexes of their contracts.
+    /// The names of tables, in lower case and with their schemas, and the indexes of their
+    /// contracts.
     tables: Vec<(Vec<String>, usize)>,
     losses: Vec<ConversionLoss>,
     given: BTreeMap<TableName, String>,
@@ -235,8 +238,8 @@ impl SqlReader {
         }
     }
 
-    /// The index of the contract of a table. A name without a schema means the first table with this name, and a table without one may
-    /// be in any schema.
+    /// The index of the contract of a table. A name without a schema means the first table with
+    /// this name, and a table without one may be in any schema.
     fn find_table(&self, name: &ObjectName) -> Option<usize> {
         let wanted = lower_parts(name);
         let exact = self.tables.iter().find(|(known, _)| *known == wanted);

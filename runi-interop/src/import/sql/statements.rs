@@ -1,4 +1,5 @@
-//! Splits SQL into statements. A statement that cannot be parsed is a loss, because a real dump always has some.
+//! Splits SQL into statements. A statement that cannot be parsed is a loss, because a real dump
+//! always has some.
 
 use super::tokens::tokens;
 use super::{FORMAT, maps};
@@ -11,12 +12,13 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-/// The maximum number of tokens in a row without a comma. A chain of operators becomes a tree of the same depth, and reading it must not
-/// overflow the stack.
+/// The maximum number of tokens in a row without a comma. A chain of operators becomes a tree of
+/// the same depth, and reading it must not overflow the stack.
 const LONGEST_CHAIN: usize = 1_000;
 
-/// Parses all statements. A statement that cannot be parsed is a loss. Also returns the first error, if a table may be missing because of
-/// it. The caller reports this error only if it finds no other table.
+/// Parses all statements. A statement that cannot be parsed is a loss. Also returns the first
+/// error, if a table may be missing because of it. The caller reports this error only if it finds
+/// no other table.
 ///
 /// # Errors
 /// A limit is exceeded.
@@ -152,8 +154,8 @@ fn table_name(tokens: &[TokenWithSpan]) -> String {
         .collect()
 }
 
-/// Quotes columns that are called `key` or `index`. The parser reads `key text` as an index, although an index has a list of columns:
-/// `key by_name (name)`.
+/// Quotes columns that are called `key` or `index`. The parser reads `key text` as an index,
+/// although an index has a list of columns: `key by_name (name)`.
 fn quote_column_names(tokens: &mut [TokenWithSpan]) {
     let is_visible =
         |(_, token): &(usize, &TokenWithSpan)| !matches!(token.token, Token::Whitespace(_));

@@ -1,4 +1,5 @@
-//! Splits SQL into tokens. Dumps also have parts that are not SQL, such as the rows of a table, which are skipped.
+//! Splits SQL into tokens. Dumps also have parts that are not SQL, such as the rows of a table,
+//! which are skipped.
 
 use super::FORMAT;
 use crate::error::ImportError;
@@ -7,11 +8,12 @@ use sqlparser::dialect::Dialect as Grammar;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use std::borrow::Cow;
 
-/// After this many statements that cannot be read, the rest of the text is left out, because each of them needs a new start.
+/// After this many statements that cannot be read, the rest of the text is left out, because each
+/// of them needs a new start.
 const MAX_ERRORS: usize = 100;
 
-/// The tokens of a text. A statement that cannot be split into tokens is a loss. The error is that of the first one: it matters only if there is no
-/// table.
+/// The tokens of a text. A statement that cannot be split into tokens is a loss. The error is that
+/// of the first one: it matters only if there is no table.
 pub(super) fn tokens(
     text: &str,
     grammar: &dyn Grammar,
@@ -36,7 +38,8 @@ pub(super) fn tokens(
             break;
         };
 
-        // Only the tokens of complete statements are kept, and the text is read again after the end of this one.
+        // Only the tokens of complete statements are kept, and the text is read again after the end
+        // of this one.
         let end = tokens
             .iter()
             .skip(complete)
@@ -65,7 +68,8 @@ pub(super) fn tokens(
     (tokens, first_error)
 }
 
-/// Blanks what the client `psql` reads itself: its commands, such as `\restrict`, and `copy … from stdin;` with the rows after it.
+/// Blanks what the client `psql` reads itself: its commands, such as `\restrict`, and
+/// `copy … from stdin;` with the rows after it.
 fn without_client_input(text: &str) -> Cow<'_, str> {
     if !text.lines().any(|line| line.starts_with('\\')) {
         return Cow::Borrowed(text);

@@ -169,7 +169,8 @@ impl SqlTypeMapper {
             Sql::Date | Sql::Date32 => ColumnType::of(DataType::Date),
             Sql::Time(_, TimezoneInfo::WithTimeZone | TimezoneInfo::Tz) => ColumnType::lossy(
                 DataType::Time,
-                "a `time` has no offset, so values with one are quarantined; read the column as `string` to keep them",
+                "a `time` has no offset, so values with one are quarantined; read the column as \
+                 `string` to keep them",
             ),
             Sql::Time(..) => ColumnType::of(DataType::Time),
             Sql::Datetime(precision) | Sql::TimestampNtz(precision) => {
@@ -300,7 +301,8 @@ impl SqlTypeMapper {
             _ => ColumnType::lossy(
                 DataType::String,
                 format!(
-                    "`decimal({precision}, {scale})` is read as `string`: contracts support at most 38 digits"
+                    "`decimal({precision}, {scale})` is read as `string`: contracts support at \
+                     most 38 digits"
                 ),
             ),
         }

@@ -125,7 +125,8 @@ fn each_dialect_gets_valid_sql() {
         .find(|contract| contract.name == "Odd")
         .unwrap();
     assert_eq!(found.field("id").unwrap().description, "it's \\ one");
-    // In MySQL, text without a maximum length needs an expression as its default, and cannot be a foreign key.
+    // In MySQL, text without a maximum length needs an expression as its default, and cannot be a
+    // foreign key.
     let written = write(&odd, "mysql");
     let mysql = one(&written);
     assert!(

@@ -72,8 +72,8 @@ fn flat(value: &Value, at: &str, out: &mut Vec<(String, String)>) {
     }
 }
 
-/// The places where two contracts differ: `Contract.field` for a field, `Contract` for everything else. This does not use the code under
-/// test.
+/// The places where two contracts differ: `Contract.field` for a field, `Contract` for everything
+/// else. This does not use the code under test.
 pub(crate) fn differences(original: &Contract, back: &Contract) -> Vec<String> {
     let head = |contract: &Contract| {
         let mut out = Vec::new();

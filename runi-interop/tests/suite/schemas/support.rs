@@ -28,7 +28,8 @@ pub(crate) fn read(path: &str) -> String {
     std::fs::read_to_string(fixture(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Checks that `names` has all snapshots with the name `FAMILY NAME` in a module. No test would use others.
+/// Checks that `names` has all snapshots with the name `FAMILY NAME` in a module. No test would use
+/// others.
 #[track_caller]
 pub(crate) fn assert_no_other_snapshots<'n>(
     module: &str,

@@ -206,7 +206,8 @@ impl EndpointArguments<'_, '_> {
                 );
                 return None;
             }
-            // As on a disk, a directory has one spelling, so that its readers and its writer find each other.
+            // As on a disk, a directory has one spelling, so that its readers and its writer find
+            // each other.
             Some(_) if is_bucket(&value.text) && !self.is_delta() => {
                 return Some(value.text.trim_end_matches('/').to_owned());
             }
@@ -229,7 +230,8 @@ impl EndpointArguments<'_, '_> {
         self.values.get("type").is_some_and(|ty| ty.text == "delta")
     }
 
-    /// Reports an address, which would otherwise be read as a path in the workspace. Returns whether there is none.
+    /// Reports an address, which would otherwise be read as a path in the workspace. Returns
+    /// whether there is none.
     fn check_local(&mut self, value: &EndpointArgument) -> bool {
         let Some(scheme) = scheme(&value.text) else {
             return true;
@@ -320,8 +322,11 @@ impl EndpointArguments<'_, '_> {
     /// `table="sales.orders"` of the database of `connection=`.
     pub(super) fn database_table(&mut self) -> Option<DataLocation> {
         let environment = self.ctx.lookup.environment();
-        let connection =
-            self.required("connection", "name the database: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines")?;
+        let connection = self.required(
+            "connection",
+            "name the database: `connection=…`, which \
+                 `[env.NAME.connections]` in `Runi.toml` defines",
+        )?;
         let table = self.required("table", "name the table: `table=\"sales.orders\"`")?;
 
         let Some(found) = environment.connections.get(&connection.text) else {
@@ -329,7 +334,8 @@ impl EndpointArguments<'_, '_> {
             let help = match nearest(&connection.text, &known) {
                 Some(near) => format!("did you mean `{near}`?"),
                 None => format!(
-                    "add `url = \"{}://user@host/database\"` under `[env.{}.connections.{}]` in `Runi.toml`",
+                    "add `url = \"{}://user@host/database\"` under `[env.{}.connections.{}]` in \
+                     `Runi.toml`",
                     self.values.get("type").map_or(POSTGRES, |ty| &ty.text),
                     environment.name,
                     connection.text
@@ -423,7 +429,8 @@ impl EndpointArguments<'_, '_> {
         }
     }
 
-    /// A value that the extension of the path also means becomes `Auto`, so that writing it down changes nothing.
+    /// A value that the extension of the path also means becomes `Auto`, so that writing it down
+    /// changes nothing.
     pub(super) fn compression(&mut self, path: &str) -> Compression {
         let Some(value) = self.values.get("compression").cloned() else {
             return Compression::Auto;
@@ -558,10 +565,12 @@ impl EndpointArguments<'_, '_> {
                     );
                     let help = match (has_partitions, mode) {
                         (true, _) => {
-                            "write `type=delta`, which has partitions too; files can only replace whole partitions, with `mode=replace`"
+                            "write `type=delta`, which has partitions too; files can only \
+                             replace whole partitions, with `mode=replace`"
                         }
                         (false, SinkMode::Replace) => {
-                            "write `type=delta`, or replace whole partitions of files: `partition=day`"
+                            "write `type=delta`, or replace whole partitions of files: \
+                             `partition=day`"
                         }
                         (false, _) => {
                             "write `type=delta`; sinks that write files replace the whole output"

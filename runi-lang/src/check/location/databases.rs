@@ -17,7 +17,8 @@ impl EndpointArguments<'_, '_> {
                 "write the name without a schema"
             };
             let help = format!(
-                "{help}; a name with a dot needs double quotes, and Runi's own tables start with `runi_`"
+                "{help}; a name with a dot needs double quotes, and Runi's own tables start with \
+                 `runi_`"
             );
             self.report(
                 table.span,
@@ -54,7 +55,8 @@ impl EndpointArguments<'_, '_> {
         if !is_glob(&of_any_interval(&value.text)) {
             return Some(());
         }
-        let help = "remove the pattern or the interval; with `mode=append`, one table has the rows of all intervals";
+        let help = "remove the pattern or the interval; with `mode=append`, one table has the \
+             rows of all intervals";
         self.report(
             value.span.clone(),
             format!("`{}` must name one file or table", value.text),
@@ -87,7 +89,8 @@ impl EndpointArguments<'_, '_> {
         if let (StorageFormat::Database { system, .. }, SinkMode::History, Some(value)) =
             (format, mode, self.values.get("mode"))
         {
-            let help = "write `mode=merge` to keep the last version of each row, or use `type=delta` or `type=postgres`";
+            let help = "write `mode=merge` to keep the last version of each row, or use \
+                 `type=delta` or `type=postgres`";
             self.report(
                 value.span.clone(),
                 format!("`mode=history` is not available for {system}"),

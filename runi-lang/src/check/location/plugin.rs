@@ -40,7 +40,8 @@ impl<'a> EndpointArguments<'_, 'a> {
         }) {
             let verb = if is_source { "read" } else { "write" };
             let help = format!(
-                "use another type, or add this to the plugin and write `{verb} = true` in its `Plugin.toml`"
+                "use another type, or add this to the plugin and write `{verb} = true` in its \
+                 `Plugin.toml`"
             );
             self.report(
                 ty.span,
@@ -90,7 +91,8 @@ impl<'a> EndpointArguments<'_, 'a> {
         Some(DataLocation::new(path, StorageFormat::Plugin(used)))
     }
 
-    /// The path becomes part of a local one if an environment has a location of its own for outputs.
+    /// The path becomes part of a local one if an environment has a location of its own for
+    /// outputs.
     fn connector_path(&mut self) -> Option<String> {
         let path = self.required(
             "path",
@@ -102,7 +104,8 @@ impl<'a> EndpointArguments<'_, 'a> {
             .any(|part| matches!(part, "" | "." | ".."))
             || path.text.contains(['*', '?'])
         {
-            let help = "write names with `/` between them, such as `v2/customers`, and everything else as an option of the connector";
+            let help = "write names with `/` between them, such as `v2/customers`, and \
+                 everything else as an option of the connector";
             self.report(
                 path.span,
                 format!("`{}` is not a valid path for a connector", path.text),
@@ -113,12 +116,14 @@ impl<'a> EndpointArguments<'_, 'a> {
         Some(path.text)
     }
 
-    /// A plugin only converts rows or passes them on. It does not keep positions, and cannot change rows later.
+    /// A plugin only converts rows or passes them on. It does not keep positions, and cannot change
+    /// rows later.
     fn reject_unsupported(&mut self, declared: &DeclaredType, ty: &EndpointArgument) {
         let (names, help): (&[&str], _) = match self.kind {
             EndpointKind::Source if declared.is_connector => (
                 &["stream", "since"],
-                "remove it; to read only a part, pass `${start}` of an interval in `path=` or in an option",
+                "remove it; to read only a part, pass `${start}` of an interval in `path=` or in \
+                 an option",
             ),
             EndpointKind::Source => (&[], ""),
             EndpointKind::Sink => (

@@ -1,4 +1,5 @@
-//! The arguments for spreadsheets, fixed-width text, encodings, and the notation of numbers and dates.
+//! The arguments for spreadsheets, fixed-width text, encodings, and the notation of numbers and
+//! dates.
 
 use super::EndpointKind;
 use super::arguments::EndpointArguments;
@@ -112,7 +113,8 @@ impl EndpointArguments<'_, '_> {
             "false" => Some(0),
             rows => rows.parse().ok().filter(|rows| *rows <= MAX_HEADER),
         };
-        let ranges = "write the first and the last cell, such as `\"B3:F20\"`; `\"B3:F\"` has all rows below, and `\"B3\"` also all columns";
+        let ranges = "write the first and the last cell, such as `\"B3:F20\"`; `\"B3:F\"` has \
+             all rows below, and `\"B3\"` also all columns";
         let merged = [
             ("labels", MergedCells::Labels),
             ("fill", MergedCells::Fill),
@@ -145,7 +147,8 @@ impl EndpointArguments<'_, '_> {
     pub(super) fn fixed_width(&mut self) -> Option<DataLocation> {
         const WIDTHS: &str =
             "write the number of characters of each field, such as `widths=\"6, 20, 8\"`";
-        const COLUMNS: &str = "write the first and the last character of each field once, from 1: `columns=\"id 1-6, name 7-26\"`";
+        const COLUMNS: &str = "write the first and the last character of each field once, from \
+             1: `columns=\"id 1-6, name 7-26\"`";
 
         let path = self.source_path("fixed_width")?;
         let columns = match (
@@ -216,8 +219,10 @@ impl EndpointArguments<'_, '_> {
     }
 
     fn shape(&mut self) -> FileOptions {
-        let encodings = "write a name such as `\"windows-1252\"`, `\"latin-1\"`, `\"utf-16\"`, `\"shift_jis\"` or `\"utf-8-sig\"`";
-        let roots = "write the keys that lead to the records, such as `root=\"data.items\"`, or `root=\"$\"` for the whole document";
+        let encodings = "write a name such as `\"windows-1252\"`, `\"latin-1\"`, `\"utf-16\"`, \
+             `\"shift_jis\"` or `\"utf-8-sig\"`";
+        let roots = "write the keys that lead to the records, such as `root=\"data.items\"`, or \
+             `root=\"$\"` for the whole document";
 
         let mut field = |key: &str| {
             let name = self
@@ -318,7 +323,8 @@ impl EndpointArguments<'_, '_> {
     }
 }
 
-/// The name of an encoding in a [`FileOptions`]. It also accepts Python's spellings, such as `latin-1` and `utf_16_le`.
+/// The name of an encoding in a [`FileOptions`]. It also accepts Python's spellings, such as
+/// `latin-1` and `utf_16_le`.
 fn encoding(label: &str) -> Option<Option<String>> {
     let dashed = label.to_ascii_lowercase().replace('_', "-");
     let bare = dashed.replace('-', "");
@@ -340,7 +346,8 @@ fn encoding(label: &str) -> Option<Option<String>> {
     Some((found != UTF_8).then(|| found.name().to_ascii_lowercase()))
 }
 
-/// The keys of `data.items`, `$.data.items[*]` or `/data/items`. Only the last form, a JSON Pointer, can have keys with dots.
+/// The keys of `data.items`, `$.data.items[*]` or `/data/items`. Only the last form, a JSON
+/// Pointer, can have keys with dots.
 fn root(text: &str) -> Option<Vec<String>> {
     if let Some(pointer) = text.strip_prefix('/') {
         return Some(

@@ -9,8 +9,11 @@ impl EndpointArguments<'_, '_> {
     /// `topic="orders"` at the brokers of `connection=`.
     pub(super) fn topic(&mut self) -> Option<DataLocation> {
         let environment = self.ctx.lookup.environment();
-        let connection =
-            self.required("connection", "name the brokers: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines")?;
+        let connection = self.required(
+            "connection",
+            "name the brokers: `connection=…`, which \
+                 `[env.NAME.connections]` in `Runi.toml` defines",
+        )?;
         let name = self.required("topic", "name the topic: `topic=\"orders\"`")?;
 
         let found = environment.connections.get(&connection.text);
@@ -120,7 +123,8 @@ impl EndpointArguments<'_, '_> {
                     value.text
                 );
                 let help = format!(
-                    "remove `{name}=`; with `key=`, a compacted topic keeps the last message of each key"
+                    "remove `{name}=`; with `key=`, a compacted topic keeps the last message of \
+                     each key"
                 );
                 self.report(value.span, message, &help);
                 break;

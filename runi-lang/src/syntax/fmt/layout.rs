@@ -279,7 +279,8 @@ fn align(texts: &[UnalignedEntry], entries: &[FormatEntry], out: &mut Vec<String
     }
 }
 
-/// Moves the lines after the first by as much as the first. With `all_or_none`, none of them moves if one has too little indentation.
+/// Moves the lines after the first by as much as the first. With `all_or_none`, none of them moves
+/// if one has too little indentation.
 fn reindent(text: &str, from: usize, to: usize, all_or_none: bool) -> String {
     let blanks = |line: &str| line.chars().take_while(|c| *c == ' ' || *c == '\t').count();
     let mut lines = text.lines();

@@ -1,10 +1,11 @@
 //! The formatter.
 //!
-//! Each tag, field, narration line and table is an entry with its comments. Entries are indented, `@when`, `@then` and `@do` are sorted in
-//! this order, and columns are aligned. SQL, prose and docstrings are only shifted. Text with parse errors stays unchanged.
+//! Each tag, field, narration line and table is an entry with its comments. Entries are indented,
+//! `@when`, `@then` and `@do` are sorted in this order, and columns are aligned. SQL, prose and
+//! docstrings are only shifted. Text with parse errors stays unchanged.
 //!
-//! Two checks prevent any loss: an entry that would lose a character is printed unchanged, and if the result does not have the same tokens
-//! as the original, the original is returned.
+//! Two checks prevent any loss: an entry that would lose a character is printed unchanged, and if
+//! the result does not have the same tokens as the original, the original is returned.
 
 mod entry;
 mod layout;
@@ -30,14 +31,16 @@ pub fn format(text: &str, kind: FileKind) -> String {
     }
 }
 
-/// All tokens except whitespace, with their kinds and parents. They are sorted, because tags may move.
+/// All tokens except whitespace, with their kinds and parents. They are sorted, because tags may
+/// move.
 fn tokens(tree: &SyntaxNode) -> Vec<(SyntaxKind, SyntaxKind, String)> {
     let mut tokens: Vec<_> = tree
         .descendants_with_tokens()
         .filter_map(NodeOrToken::into_token)
         .filter(|token| !matches!(token.kind(), SyntaxKind::Whitespace | SyntaxKind::Newline))
         .map(|token| {
-            // Shifting a docstring or a long comment changes its whitespace; comments may end up in another node.
+            // Shifting a docstring or a long comment changes its whitespace; comments may end up in
+            // another node.
             let text = match token.kind() {
                 SyntaxKind::Docstring | SyntaxKind::SqlComment => token
                     .text()

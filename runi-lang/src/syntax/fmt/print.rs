@@ -3,7 +3,8 @@
 use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::NodeOrToken;
 
-/// Prints a node on one line. `None` when it contains a line end or a comment, or when a character would be lost.
+/// Prints a node on one line. `None` when it contains a line end or a comment, or when a character
+/// would be lost.
 pub(super) fn one_line(node: &SyntaxNode) -> Option<String> {
     let mut out = String::new();
     for token in tokens(node)? {

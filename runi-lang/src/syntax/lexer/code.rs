@@ -52,8 +52,8 @@ impl Lexer<'_> {
         }
     }
 
-    /// Reports the outermost open bracket and returns to the first line end after it; from there, every line end counts. False when there
-    /// is no such line end.
+    /// Reports the outermost open bracket and returns to the first line end after it; from there,
+    /// every line end counts. False when there is no such line end.
     fn give_up_brackets(&mut self) -> bool {
         let Some(bracket) = self.open.first().copied() else {
             return false;

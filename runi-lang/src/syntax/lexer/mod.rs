@@ -1,11 +1,13 @@
 //! Splits a text into tokens, line by line.
 //!
-//! The beginning of a line decides what it is: a keyword, a tag, a narration word, a docstring, a table row, or anything else (a field of a
-//! contract, or the continuation of a body). Every byte belongs to exactly one token.
+//! The beginning of a line decides what it is: a keyword, a tag, a narration word, a docstring, a
+//! table row, or anything else (a field of a contract, or the continuation of a body). Every byte
+//! belongs to exactly one token.
 //!
-//! Inside brackets, line ends do not count. When a tag, a keyword or a field begins a line inside an open bracket, the closing bracket is
-//! missing: the lexer returns to the first line end after the opening bracket and reads each line by itself, so that a broken query never
-//! swallows the next step. No line is read more than twice.
+//! Inside brackets, line ends do not count. When a tag, a keyword or a field begins a line inside
+//! an open bracket, the closing bracket is missing: the lexer returns to the first line end after
+//! the opening bracket and reads each line by itself, so that a broken query never swallows the
+//! next step. No line is read more than twice.
 
 mod code;
 mod words;
@@ -56,7 +58,8 @@ pub(super) fn lex(text: &str, kind: FileKind) -> (Vec<LexedToken>, Vec<SyntaxPro
     (lexer.tokens, lexer.problems)
 }
 
-/// The state at the first line end inside an open bracket. The lexer returns to it when the bracket is never closed.
+/// The state at the first line end inside an open bracket. The lexer returns to it when the bracket
+/// is never closed.
 struct LexerCheckpoint {
     pos: usize,
     /// The number of tokens.
@@ -216,7 +219,8 @@ impl<'a> Lexer<'a> {
         self.code(true);
     }
 
-    /// The kind and length of the keyword that begins this line. Reports a misspelled keyword, and one without its colon.
+    /// The kind and length of the keyword that begins this line. Reports a misspelled keyword, and
+    /// one without its colon.
     fn keyword(&mut self) -> Option<(SyntaxKind, usize)> {
         let rest = self.rest();
         if let Some(found) = words::keyword(rest) {
@@ -274,7 +278,8 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Reads the rest of the line as prose. Code spans become tokens of their own if `has_code_spans` is true.
+    /// Reads the rest of the line as prose. Code spans become tokens of their own if
+    /// `has_code_spans` is true.
     fn prose(&mut self, has_code_spans: bool) {
         self.blanks();
         let line = self.current_line();

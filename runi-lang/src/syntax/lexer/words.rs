@@ -1,4 +1,5 @@
-//! Recognizes keywords, narration words, fields and tags at the beginning of a line, and code spans and table cells.
+//! Recognizes keywords, narration words, fields and tags at the beginning of a line, and code spans
+//! and table cells.
 
 use crate::syntax::FileKind;
 use crate::syntax::kind::SyntaxKind;
@@ -22,7 +23,8 @@ pub(super) fn keyword(rest: &str) -> Option<(SyntaxKind, usize)> {
     })
 }
 
-/// A misspelled keyword (wrong case, one typo, a space before the colon): its kind, its length, and the correct word.
+/// A misspelled keyword (wrong case, one typo, a space before the colon): its kind, its length, and
+/// the correct word.
 pub(super) fn misspelled_keyword(
     rest: &str,
     file: FileKind,
@@ -59,7 +61,8 @@ pub(super) fn misspelled_keyword(
     })
 }
 
-/// SQL words that may follow a column at the beginning of a line. Before them, a word is a column and not a keyword.
+/// SQL words that may follow a column at the beginning of a line. Before them, a word is a column
+/// and not a keyword.
 const AFTER_COLUMN: [&str; 16] = [
     "as", "is", "and", "or", "in", "like", "ilike", "between", "not", "then", "else", "end", "asc",
     "desc", "from", "where",
@@ -107,7 +110,8 @@ const BEFORE_TYPE: [&str; 13] = [
     "as", "and", "or", "not", "in", "is", "like", "between", "when", "then", "else", "case", "end",
 ];
 
-/// Whether a line can only be a field of a contract: a name and a type, followed by nothing or by something that may follow a type.
+/// Whether a line can only be a field of a contract: a name and a type, followed by nothing or by
+/// something that may follow a type.
 pub(in crate::syntax) fn begins_field(rest: &str) -> bool {
     let line = rest.split(['\n', '\r']).next().unwrap_or_default();
     let (name, after) = line.split_at(word_len(line));
@@ -174,7 +178,8 @@ pub(super) fn arguments_of_examples(line: &str) -> Option<usize> {
         .then_some(at + 1)
 }
 
-/// The length of the first table cell of `line`, without trailing whitespace. Never zero unless the line is empty.
+/// The length of the first table cell of `line`, without trailing whitespace. Never zero unless the
+/// line is empty.
 pub(super) fn cell_len(line: &str) -> usize {
     let quoted = line
         .strip_prefix('"')

@@ -46,7 +46,8 @@ impl Parser<'_> {
                 | SyntaxKind::Cell => {
                     self.unexpected(
                         "unexpected text in `Examples:`",
-                        "begin each row with `|`, and put `become` on a line of its own between input and output rows",
+                        "begin each row with `|`, and put `become` on a line of its own between \
+                         input and output rows",
                     );
                 }
                 _ => break,

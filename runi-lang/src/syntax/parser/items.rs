@@ -41,7 +41,8 @@ impl Parser<'_> {
                     let help = match self.kind {
                         FileKind::Contract => "begin the file with `Contract: Name`",
                         FileKind::Feature => {
-                            "begin the file with `Feature: name`, and a scenario with `Scenario: name`"
+                            "begin the file with `Feature: name`, and a scenario with \
+                             `Scenario: name`"
                         }
                     };
                     self.unexpected_run("unexpected text before the first item", help);
@@ -157,9 +158,20 @@ impl Parser<'_> {
             return self.unexpected(WHAT, &format!("did you mean the tag `@{tag}`?"));
         }
         match node {
-            SyntaxKind::Feature => self.unexpected_run(WHAT, "begin an item with `Scenario:` or `Step:`, or put the text in a docstring"),
-            SyntaxKind::Contract => self.unexpected(WHAT, "write a field (`name type @tags`) or a tag (`@key(…)`)"),
-            _ => self.unexpected(WHAT, "begin the line with a tag (`@step(…)`) or with `Given`, `When`, `Then`, `And` or `But`"),
+            SyntaxKind::Feature => self.unexpected_run(
+                WHAT,
+                "begin an item with `Scenario:` or `Step:`, or put \
+                 the text in a docstring",
+            ),
+            SyntaxKind::Contract => self.unexpected(
+                WHAT,
+                "write a field (`name type @tags`) or a tag (`@key(…)`)",
+            ),
+            _ => self.unexpected(
+                WHAT,
+                "begin the line with a tag (`@step(…)`) or with `Given`, \
+                 `When`, `Then`, `And` or `But`",
+            ),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Builds a green tree from tokens. An item ends where the next keyword begins, so that a broken item never hides the next one.
+//! Builds a green tree from tokens. An item ends where the next keyword begins, so that a broken
+//! item never hides the next one.
 
 mod examples;
 mod items;
@@ -20,7 +21,8 @@ pub const MAX_PROBLEMS: usize = 50;
 /// The maximum nesting depth of types.
 const MAX_DEPTH: usize = 128;
 
-/// Parses a text. Never fails: unexpected text goes into `Error` nodes and is reported as a problem.
+/// Parses a text. Never fails: unexpected text goes into `Error` nodes and is reported as a
+/// problem.
 ///
 /// Only the first 4 GiB are parsed, because offsets have 32 bits.
 #[must_use]
@@ -232,7 +234,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// An empty range after the last token that is not trivia: the location where something is missing.
+    /// An empty range after the last token that is not trivia: the location where something is
+    /// missing.
     fn gap(&self) -> TextRange {
         TextRange::empty(self.previous().map_or(TextSize::new(0), |token| {
             TextSize::new(token.start + token.len)
@@ -305,7 +308,8 @@ impl<'a> Parser<'a> {
         self.finish();
     }
 
-    /// A tag without its `@` at the beginning of a line: `step(…)`, `do …`. No SQL line begins like this.
+    /// A tag without its `@` at the beginning of a line: `step(…)`, `do …`. No SQL line begins like
+    /// this.
     fn tag_without_at(&self) -> Option<&'a str> {
         let token = self
             .next()
@@ -322,7 +326,8 @@ impl<'a> Parser<'a> {
         (has_arguments || word == "do").then_some(word)
     }
 
-    /// Whether a tag name appears where SQL needs a value: within a line, after an operator, a comma or an opening parenthesis.
+    /// Whether a tag name appears where SQL needs a value: within a line, after an operator, a
+    /// comma or an opening parenthesis.
     fn is_tag_in_sql(&self, token: LexedToken) -> bool {
         use SyntaxKind::{Comma, Eq, Greater, LParen, Less, Punct};
         token.kind == SyntaxKind::TagName

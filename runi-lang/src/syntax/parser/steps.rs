@@ -4,7 +4,8 @@ use super::Parser;
 use crate::syntax::kind::SyntaxKind;
 
 impl Parser<'_> {
-    /// `Name@2(a: t = 1, …) needs c t, … gives c t, …`; `needs` and `gives` may begin their own lines.
+    /// `Name@2(a: t = 1, …) needs c t, … gives c t, …`; `needs` and `gives` may begin their own
+    /// lines.
     pub(super) fn signature(&mut self) {
         if self.here(SyntaxKind::Ident) {
             self.wrap(SyntaxKind::Name);
@@ -60,7 +61,11 @@ impl Parser<'_> {
                 Some(SyntaxKind::Ident | SyntaxKind::Param) => self.parameter(),
                 _ if Self::ends_body(next) => break,
                 _ => {
-                    self.missing("a parameter", "write `name: type`, such as `rate: decimal(4, 2)` or `column: column<string>`");
+                    self.missing(
+                        "a parameter",
+                        "write `name: type`, such as `rate: decimal(4, 2)` \
+                         or `column: column<string>`",
+                    );
                     self.skip_to_separator();
                 }
             }

@@ -8,8 +8,8 @@ use crate::syntax::tags::{TagForm, TagPosition, form_of, nearest_tag};
 use runi_model::diagnostics::syntax as codes;
 
 impl Parser<'_> {
-    /// The keyword of the item below, if the tag here belongs to it. `@module`, `@herd`, `@accept` and unknown tags without arguments
-    /// belong to the next `Scenario:` or `Step:`.
+    /// The keyword of the item below, if the tag here belongs to it. `@module`, `@herd`, `@accept`
+    /// and unknown tags without arguments belong to the next `Scenario:` or `Step:`.
     pub(super) fn item_below(&mut self) -> Option<SyntaxKind> {
         let mut index = self.next_index();
         let (end, cached) = self.item_below;
@@ -103,8 +103,9 @@ impl Parser<'_> {
         self.finish();
     }
 
-    /// Takes arguments without parentheses up to the end of the line, and reports them: `@key id`, `@step name=A`. Returns false when there
-    /// are none. With `allow_unnamed`, the first needs no name.
+    /// Takes arguments without parentheses up to the end of the line, and reports them: `@key id`,
+    /// `@step name=A`. Returns false when there are none. With `allow_unnamed`, the first needs no
+    /// name.
     fn bare_arguments(&mut self, allow_unnamed: bool) -> bool {
         let Some(first) = self
             .next_here()

@@ -83,7 +83,11 @@ impl Parser<'_> {
                     if self.at(SyntaxKind::Ident) {
                         self.data_type();
                     } else {
-                        self.missing("a type", "write the type of the items: `list<string>`, `map<string, int64>`, `struct<id: string>`");
+                        self.missing(
+                            "a type",
+                            "write the type of the items: `list<string>`, \
+                             `map<string, int64>`, `struct<id: string>`",
+                        );
                         return;
                     }
                 }

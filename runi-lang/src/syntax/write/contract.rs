@@ -1,4 +1,5 @@
-//! Writes one contract. The destructuring patterns are exhaustive, so that the compiler reports every new part of the model.
+//! Writes one contract. The destructuring patterns are exhaustive, so that the compiler reports
+//! every new part of the model.
 
 use super::UnwritablePart;
 use super::text::{data_type, docstring, is_ident, name, quoted, value, value_with};

@@ -1,7 +1,8 @@
 //! Writes contracts as text that [`crate::lower`] reads as the same value.
 //!
-//! The text is formatted and parsed again before it is returned. A value that the language cannot express (a name with a line end, a `"""`
-//! in a docstring) is therefore an error, and never a file with another meaning.
+//! The text is formatted and parsed again before it is returned. A value that the language cannot
+//! express (a name with a line end, a `"""` in a docstring) is therefore an error, and never a file
+//! with another meaning.
 
 mod contract;
 mod difference;

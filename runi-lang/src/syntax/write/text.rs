@@ -7,8 +7,8 @@ use runi_model::types::DataType;
 /// The maximum nesting depth of types. It is lower than the parser's limit.
 const MAX_DEPTH: usize = 100;
 
-/// Converts foreign text into text that a docstring can contain: `\n` as line end, no whitespace at the end of lines, no blank first or
-/// last line, and `'''` in place of `"""`.
+/// Converts foreign text into text that a docstring can contain: `\n` as line end, no whitespace at
+/// the end of lines, no blank first or last line, and `'''` in place of `"""`.
 #[must_use]
 pub fn prose(text: &str) -> String {
     let text = text
@@ -75,7 +75,8 @@ pub(super) fn is_ident(text: &str) -> bool {
         && text.chars().all(|c| c.is_alphanumeric() || c == '_')
 }
 
-/// The value of an argument, quoted if it contains special characters. `at` is the part that an error names.
+/// The value of an argument, quoted if it contains special characters. `at` is the part that an
+/// error names.
 pub(super) fn value(at: &str, text: &str) -> Result<String, UnwritablePart> {
     value_with(at, text, &[])
 }
@@ -114,7 +115,8 @@ pub(super) fn docstring(at: &str, doc: &str) -> Result<String, UnwritablePart> {
 
     let is_indented = |line: &str| line.starts_with(char::is_whitespace);
     let (first, rest) = doc.split_once('\n').unwrap_or((doc, ""));
-    // The parser removes the common indentation of all lines but the first, so such a text begins on a line of its own.
+    // The parser removes the common indentation of all lines but the first, so such a text begins
+    // on a line of its own.
     let is_rest_indented = !rest.trim_matches('\n').is_empty()
         && rest
             .lines()
@@ -188,7 +190,8 @@ fn nested(at: &str, ty: &DataType, depth: usize) -> Result<String, UnwritablePar
         }
         DataType::Struct(parts) => {
             let part = |(part, ty): &(String, DataType)| {
-                // The name of a struct's field never begins a line, so narration words need no quotes here.
+                // The name of a struct's field never begins a line, so narration words need no
+                // quotes here.
                 let part = if is_ident(part) {
                     part.clone()
                 } else {

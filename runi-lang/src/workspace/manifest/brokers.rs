@@ -7,7 +7,8 @@ use runi_model::diagnostics::workspace as problems;
 use runi_model::ir::{KAFKA, KafkaUrl, has_password, scheme};
 use toml::de::DeTable;
 
-const WANTED: &str = "an address such as `kafka://one:9092,two:9092` or `kafka://user@host:9093?sasl=scram-sha-512&tls=true`";
+const WANTED: &str = "an address such as `kafka://one:9092,two:9092` or \
+     `kafka://user@host:9093?sasl=scram-sha-512&tls=true`";
 
 /// The `url` of a connection, if it is meant for Kafka.
 pub(super) fn url<'t, 'i>(settings: &'t DeTable<'i>) -> Option<&'t TomlValue<'i>> {
@@ -76,7 +77,8 @@ fn check_login(
     let span = reader.span(url);
     if url.get_ref().as_str().is_some_and(has_password) {
         let help = format!(
-            "remove it from the address, and add `{key} = \"secret://…\"`, whose source `[env.NAME.secrets]` names"
+            "remove it from the address, and add `{key} = \"secret://…\"`, whose source \
+             `[env.NAME.secrets]` names"
         );
         let mut problem = problems::password_in_url(span).with_help(help);
         "the address must not contain the password".clone_into(&mut problem.message);

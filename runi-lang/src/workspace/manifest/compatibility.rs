@@ -62,7 +62,8 @@ pub(super) fn read(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Compatibi
     settings
 }
 
-/// Reads `[[compatibility.accept]]`: accepted changes of the settings, each with a reason, a responsible person and a last day.
+/// Reads `[[compatibility.accept]]`: accepted changes of the settings, each with a reason, a
+/// responsible person and a last day.
 fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<AcceptedChange> {
     let Some(value) = table.get("accept") else {
         return Vec::new();

@@ -30,10 +30,12 @@ impl ConnectionConfig {
     }
 }
 
-const WANTED: &str = "an address such as `postgres://user@host:5432/database?sslmode=require` or `mysql://user@host/database`, with one server and one database";
+const WANTED: &str = "an address such as `postgres://user@host:5432/database?sslmode=require` or \
+     `mysql://user@host/database`, with one server and one database";
 
-const WANTED_FOR_SNOWFLAKE: &str = "an address such as `snowflake://user@myorg-myaccount/database?warehouse=small&role=loader`; its other settings \
-                                    are `sslrootcert`, and `authenticator=programmatic_access_token` or `oauth`";
+const WANTED_FOR_SNOWFLAKE: &str = "an address such as \
+     `snowflake://user@myorg-myaccount/database?warehouse=small&role=loader`; its other settings \
+     are `sslrootcert`, and `authenticator=programmatic_access_token` or `oauth`";
 
 /// Adds the connections of a table to those that are known.
 pub(super) fn read(

@@ -1,4 +1,5 @@
-//! `Runi.toml`: the name of the workspace, its paths, environments, lint levels, packages and plugins.
+//! `Runi.toml`: the name of the workspace, its paths, environments, lint levels, packages and
+//! plugins.
 //!
 //! See the [TOML specification](https://toml.io/en/v1.0.0).
 
@@ -64,7 +65,8 @@ pub struct WorkspaceManifest {
     /// By name; always contains `dev`.
     pub environments: BTreeMap<String, Environment>,
     pub lints: BTreeMap<String, LintLevel>,
-    /// `[privacy] inference = "deny"`: the rows of an output must not depend on sensitive values that it does not contain.
+    /// `[privacy] inference = "deny"`: the rows of an output must not depend on sensitive values
+    /// that it does not contain.
     pub denies_inference: bool,
     /// What only people know about the processing of personal data.
     pub processing: ProcessingDetails,
@@ -159,7 +161,8 @@ pub struct Environment {
     pub alerts: BTreeMap<String, String>,
     /// Databases by name.
     pub connections: BTreeMap<String, ConnectionConfig>,
-    /// Variables such as `AWS_REGION`, which configure object stores. Some values are `secret://` references.
+    /// Variables such as `AWS_REGION`, which configure object stores. Some values are `secret://`
+    /// references.
     pub stores: BTreeMap<String, String>,
     /// By `secret://` reference.
     pub secrets: BTreeMap<String, SecretSource>,
@@ -167,7 +170,8 @@ pub struct Environment {
     pub mask_key: String,
     /// The reference of the secret that is the key for `encrypt`.
     pub encryption_key: String,
-    /// The plugins of the workspace. Only [`Workspace::environment`](super::Workspace::environment) has them, because it has read their files.
+    /// The plugins of the workspace. Only [`Workspace::environment`](super::Workspace::environment)
+    /// has them, because it has read their files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plugins: Vec<InstalledPlugin>,
 }
@@ -230,7 +234,8 @@ impl Environment {
             .filter(|value| is_secret_reference(value))
     }
 
-    /// `None` when the environment does not configure the secret. In `dev`, such secrets are generated.
+    /// `None` when the environment does not configure the secret. In `dev`, such secrets are
+    /// generated.
     #[must_use]
     pub fn secret(&self, reference: &str) -> Option<SecretSource> {
         self.secrets

@@ -148,7 +148,8 @@ pub(super) fn read(
             reader.wrong(
                 name,
                 name.get_ref(),
-                "a name that begins with a lower-case letter, and has only such letters, digits, `-` and `_`",
+                "a name that begins with a lower-case letter, and has only such letters, digits, \
+                 `-` and `_`",
             );
             continue;
         }

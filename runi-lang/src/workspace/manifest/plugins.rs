@@ -44,7 +44,12 @@ pub(super) fn read(
         );
 
         if !is_package_name(name) {
-            reader.wrong(key, name, "a name that begins with a lower-case letter, and has only such letters, digits, `-` and `_`");
+            reader.wrong(
+                key,
+                name,
+                "a name that begins with a lower-case letter, and has only \
+                 such letters, digits, `-` and `_`",
+            );
             continue;
         }
 

@@ -1,7 +1,7 @@
 //! Reads `Runi.toml`.
 //!
-//! Reading never fails. Each problem becomes a diagnostic with its exact location, and the rest is still used, so that a typo in `[env.prod]`
-//! does not hide the problems of a feature.
+//! Reading never fails. Each problem becomes a diagnostic with its exact location, and the rest is
+//! still used, so that a typo in `[env.prod]` does not hide the problems of a feature.
 
 use super::{EDITIONS, EndpointOverride, Environment, LintLevel, SecretSource, WorkspaceManifest};
 use super::{connections, packages, stores, trust, variables};
@@ -251,7 +251,12 @@ fn read_environment(
     if let Some(outputs) = reader.string(table, "outputs") {
         let is_valid = is_place(outputs.get_ref());
         if !is_valid {
-            reader.wrong(&outputs, "outputs", "a directory inside the workspace, such as `dev/alice`, or the address of an object store");
+            reader.wrong(
+                &outputs,
+                "outputs",
+                "a directory inside the workspace, such as \
+                 `dev/alice`, or the address of an object store",
+            );
         }
         environment.outputs = Some(outputs.into_inner()).filter(|_| is_valid);
     }

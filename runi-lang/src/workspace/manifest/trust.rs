@@ -1,4 +1,5 @@
-//! `[keys]`, `[policy]` and `[sigstore]`: whose signatures count, and what must be signed about an artifact.
+//! `[keys]`, `[policy]` and `[sigstore]`: whose signatures count, and what must be signed about an
+//! artifact.
 
 use crate::workspace::toml_reader::{TomlReader, TomlValue};
 use runi_model::diagnostics::workspace as problems;
@@ -25,7 +26,8 @@ pub struct TrustedKey {
     pub signs: BTreeSet<SignaturePurpose>,
 }
 
-/// What a signature is for. A key on a machine that runs pipelines should not be able to sign what runs there.
+/// What a signature is for. A key on a machine that runs pipelines should not be able to sign what
+/// runs there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SignaturePurpose {
@@ -121,14 +123,17 @@ pub enum KeyOwner {
     Identity(KeylessIdentity),
 }
 
-/// Somebody without a key of their own, such as a workflow on GitHub. Sigstore certifies their signatures.
+/// Somebody without a key of their own, such as a workflow on GitHub. Sigstore certifies their
+/// signatures.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeylessIdentity {
-    /// The address of a workflow with its branch or tag, or an email address. A `*` at the end stands for any branch or tag.
+    /// The address of a workflow with its branch or tag, or an email address. A `*` at the end
+    /// stands for any branch or tag.
     pub identity: String,
     /// The address of the server that has confirmed the identity.
     pub issuer: String,
-    /// The address of the repository that runs the workflow, if this is not the repository that contains it.
+    /// The address of the repository that runs the workflow, if this is not the repository that
+    /// contains it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repository: Option<String>,
 }
@@ -141,7 +146,7 @@ impl KeylessIdentity {
     #[must_use]
     pub fn problem(&self) -> Option<&'static str> {
         const WORKFLOW: &str = "the address of a workflow with its branch or tag, such as \
-                                `https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main`";
+             `https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main`";
         let is_exact =
             |text: &str| !text.contains(|c: char| c == '*' || c.is_whitespace() || c.is_control());
 
@@ -165,8 +170,10 @@ impl KeylessIdentity {
         let is_repository = |address: &String| {
             address.starts_with("https://") && !address.ends_with('/') && is_exact(address)
         };
-        (!self.repository.as_ref().is_none_or(is_repository))
-            .then_some("the address of the repository that runs the workflow, such as `https://github.com/acme/orders`")
+        (!self.repository.as_ref().is_none_or(is_repository)).then_some(
+            "the address of the repository that runs the workflow, such as \
+                 `https://github.com/acme/orders`",
+        )
     }
 
     /// The address of the repository that runs the workflow. `None` for other identities.
@@ -187,7 +194,8 @@ impl KeylessIdentity {
 /// Where a repository on GitHub has its workflows.
 const WORKFLOWS: &str = "/.github/workflows/";
 
-/// The documents of a private Sigstore: paths, relative to this file. Without them, the public one certifies identities.
+/// The documents of a private Sigstore: paths, relative to this file. Without them, the public one
+/// certifies identities.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SigstoreSettings {
     /// Whose certificates, logs and timestamps count.

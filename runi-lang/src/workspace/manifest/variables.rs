@@ -1,4 +1,5 @@
-//! Variables: those of `[vars]` for all environments, those of `[env.<name>.vars]` for one, and those of `--var` for one command.
+//! Variables: those of `[vars]` for all environments, those of `[env.<name>.vars]` for one, and
+//! those of `--var` for one command.
 
 use crate::check::{LiteralError, parse_literal};
 use crate::lower::parse_type;

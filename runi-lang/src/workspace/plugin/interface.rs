@@ -94,7 +94,12 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
         if is_plain_path(file.get_ref()) && FileRole::of(file.get_ref()).is_none() {
             files.insert(file.get_ref().clone(), reader.span(&file));
         } else {
-            reader.wrong(&file, "files", "the path of a file with code or data in the directory of the plugin, such as `main.py`");
+            reader.wrong(
+                &file,
+                "files",
+                "the path of a file with code or data in the directory \
+                 of the plugin, such as `main.py`",
+            );
         }
     }
 
@@ -301,7 +306,12 @@ fn declared_type(
         names.retain(|name| {
             let is_valid = is_name(name.get_ref()) && known.insert(name.get_ref().clone());
             if !is_valid {
-                reader.wrong(name, key, "a name in lower case that neither Runi nor this plugin uses for another argument");
+                reader.wrong(
+                    name,
+                    key,
+                    "a name in lower case that neither Runi nor this plugin \
+                     uses for another argument",
+                );
             }
             is_valid
         });

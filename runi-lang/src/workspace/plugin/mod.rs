@@ -1,4 +1,5 @@
-//! The plugins of a workspace: their files, and what they add to the language. The compiler never runs their code.
+//! The plugins of a workspace: their files, and what they add to the language. The compiler never
+//! runs their code.
 
 mod interface;
 
@@ -58,7 +59,8 @@ impl InstalledPlugin {
             .map(|(path, bytes)| (format!("{}/{path}", self.path), bytes.as_slice()))
     }
 
-    /// The table of `Runi.toml` with which another workspace can call its functions, if it has the same files.
+    /// The table of `Runi.toml` with which another workspace can call its functions, if it has the
+    /// same files.
     #[must_use]
     pub fn settings(&self) -> String {
         let (
@@ -116,7 +118,8 @@ fn locked_paths(package: &lock::LockedPackage) -> impl Iterator<Item = String> {
         .map(|path| format!("{PACKAGES}/{}/{path}", package.name))
 }
 
-/// Whether a path stays below its directory, has only one spelling, and is not hidden like the secrets of git and of Runi.
+/// Whether a path stays below its directory, has only one spelling, and is not hidden like the
+/// secrets of git and of Runi.
 pub(super) fn is_plain_path(path: &str) -> bool {
     !leaves_workspace(path)
         && !has_unsafe_characters(path)
@@ -125,7 +128,8 @@ pub(super) fn is_plain_path(path: &str) -> bool {
             .all(|part| !part.is_empty() && !part.starts_with('.'))
 }
 
-/// Reads the plugins of a manifest, and finds their problems. With a lock, a plugin in a package must be one that the package has brought.
+/// Reads the plugins of a manifest, and finds their problems. With a lock, a plugin in a package
+/// must be one that the package has brought.
 #[must_use]
 pub fn load(
     tree: &dyn FileTree,

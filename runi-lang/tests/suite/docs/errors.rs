@@ -19,7 +19,8 @@ const WITHOUT_EXAMPLES: &[(&str, &str)] = &[
     ("E0610", "files in memory can always be read"),
 ];
 
-/// Whether a check never reports the code, but only a run, a comparison of two versions, an import, an artifact, or a cluster.
+/// Whether a check never reports the code, but only a run, a comparison of two versions, an import,
+/// an artifact, or a cluster.
 fn is_run_time(code: &str) -> bool {
     let is_of_compiler = code.starts_with("E131")
         || [

@@ -1,7 +1,7 @@
 //! The rules that a comparison may report, as data: one module per family.
 //!
-//! A test in `runi-diff/tests/suite/page.rs` generates `docs/compatibility.md` from them and from one pair of files per rule in
-//! `fixtures/rules`.
+//! A test in `runi-diff/tests/suite/page.rs` generates `docs/compatibility.md` from them and from
+//! one pair of files per rule in `fixtures/rules`.
 
 use crate::compatibility::{
     CompatibilityRule, CompatibilityVerdict, RuleCase, RuleGroup, RuleLevel, RuleScope, VersionBump,
@@ -16,7 +16,8 @@ pub struct RuleFamily {
     pub rules: &'static [&'static CompatibilityRule],
 }
 
-/// Defines a family: its letter, its title, and the group and scope of its rules. Then, for each rule:
+/// Defines a family: its letter, its title, and the group and scope of its rules. Then, for each
+/// rule:
 ///
 /// ```text
 /// /// The explanation, in Markdown.

@@ -1,14 +1,15 @@
 //! GitHub Actions workflow commands: `::error file=…,line=…,col=…,title=…::message`.
 //!
-//! See the [workflow command reference](https://docs.github.com/en/actions/reference/workflow-commands-for-github-actions).
+//! See the [workflow command
+//! reference](https://docs.github.com/en/actions/reference/workflow-commands-for-github-actions).
 
 use super::{LineIndexCache, SourceTexts, repository_path};
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::diagnostics::find;
 use std::fmt::Write as _;
 
-/// One annotation per diagnostic. `prefix` is put before every path: the workspace's directory in its repository with a trailing `/`, or
-/// an empty string.
+/// One annotation per diagnostic. `prefix` is put before every path: the workspace's directory in
+/// its repository with a trailing `/`, or an empty string.
 #[must_use]
 pub fn github(diagnostics: &[Diagnostic], sources: &SourceTexts, prefix: &str) -> String {
     let mut positions = LineIndexCache::new(sources);

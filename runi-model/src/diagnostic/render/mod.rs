@@ -1,7 +1,7 @@
 //! One renderer per output format; each turns resolved diagnostics into text.
 //!
-//! Renderers are pure functions of the diagnostics and the texts of their files. The output for terminals is in `runi-cli`, which knows
-//! colors and widths.
+//! Renderers are pure functions of the diagnostics and the texts of their files. The output for
+//! terminals is in `runi-cli`, which knows colors and widths.
 
 mod concise;
 mod github;
@@ -22,7 +22,8 @@ use std::sync::Arc;
 /// The texts of files, by path. Spans in other files are shown without line numbers.
 pub type SourceTexts = BTreeMap<String, Arc<str>>;
 
-/// Converts a path relative to the workspace to one relative to the repository. `prefix` is the workspace's directory with a trailing `/`.
+/// Converts a path relative to the workspace to one relative to the repository. `prefix` is the
+/// workspace's directory with a trailing `/`.
 ///
 /// A path that begins with `../` leads into another workspace.
 #[must_use]

@@ -1,6 +1,7 @@
 //! SARIF 2.1.0, for code scanning tools.
 //!
-//! See the [SARIF 2.1.0 specification](https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html).
+//! See the [SARIF 2.1.0
+//! specification](https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html).
 
 use super::{LineIndexCache, SourceTexts, repository_path};
 use crate::diagnostic::{Diagnostic, DiagnosticSpan, Fix};
@@ -10,8 +11,9 @@ use std::collections::BTreeSet;
 
 const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
 
-/// One run, with a result per diagnostic and a rule per code. `prefix` is put before every path, because code scanning expects paths
-/// relative to the repository: the workspace's directory with a trailing `/`, or an empty string.
+/// One run, with a result per diagnostic and a rule per code. `prefix` is put before every path,
+/// because code scanning expects paths relative to the repository: the workspace's directory with a
+/// trailing `/`, or an empty string.
 #[must_use]
 pub fn sarif(diagnostics: &[Diagnostic], sources: &SourceTexts, prefix: &str) -> String {
     let mut positions = LineIndexCache::new(sources);

@@ -1,4 +1,5 @@
-//! Extracts the limits in a condition, such as the 10 in `x < 10`, so that one condition can be recognized as stricter than another.
+//! Extracts the limits in a condition, such as the 10 in `x < 10`, so that one condition can be
+//! recognized as stricter than another.
 
 use super::value::{literal, ty};
 use super::{FormWriter, opposite};

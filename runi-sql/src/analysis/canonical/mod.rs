@@ -1,15 +1,19 @@
 //! The normal form of expressions and `select`s. Texts with the same form have the same meaning.
 //!
-//! The planner has already resolved names and coerced types. This module then removes other differences:
+//! The planner has already resolved names and coerced types. This module then removes other
+//! differences:
 //!
-//! * `not` moves inwards, all comparisons point in the same direction, and `between` becomes two comparisons;
+//! * `not` moves inwards, all comparisons point in the same direction, and `between` becomes two
+//!   comparisons;
 //! * the sides of `=`, `<>`, `+`, `*` and the parts of `and`, `or` and `in (…)` are sorted;
 //! * casts to the type that a value already has are removed, and constants are folded as in a run;
 //! * `a > 0` becomes `a >= 1` if `a` is a whole number;
-//! * aliases and the names of CTEs and subqueries are removed, because each column is replaced by its definition.
+//! * aliases and the names of CTEs and subqueries are removed, because each column is replaced by
+//!   its definition.
 //!
-//! `and` and `or` evaluate their parts from left to right. A part that can fail (`a / b > 1`) is not evaluated in rows where an earlier
-//! part decides. So a part that can fail keeps its position, and only the parts between are sorted.
+//! `and` and `or` evaluate their parts from left to right. A part that can fail (`a / b > 1`) is
+//! not evaluated in rows where an earlier part decides. So a part that can fail keeps its position,
+//! and only the parts between are sorted.
 //!
 //! Expressions that this module does not support have no normal form.
 //!
@@ -41,7 +45,8 @@ use runi_model::sql::CanonicalSql;
 use std::collections::{BTreeMap, BTreeSet};
 use value::{literal, ty};
 
-/// The maximum length of a form in bytes. Inlining can double the length with every level of a query.
+/// The maximum length of a form in bytes. Inlining can double the length with every level of a
+/// query.
 const FORM_MAX: usize = 256 * 1024;
 
 /// Writes expressions over one schema in their normal form.
@@ -54,7 +59,8 @@ pub(crate) struct FormWriter<'a> {
     pub(crate) unordered: bool,
 }
 
-/// The normal form of a row expression; `None` if it has none. `called` maps column names of the schema to other names for the form.
+/// The normal form of a row expression; `None` if it has none. `called` maps column names of the
+/// schema to other names for the form.
 pub(crate) fn canonical_expr(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,
@@ -213,7 +219,8 @@ impl FormWriter<'_> {
 
     fn between_form(&self, between: &Between) -> Option<String> {
         let (low, high) = self.bounds(between, between.negated);
-        // `between` always evaluates both limits, but `and` may skip the second one. This matters if a limit can fail.
+        // `between` always evaluates both limits, but `and` may skip the second one. This matters
+        // if a limit can fail.
         if self.can_fail(&between.low) || self.can_fail(&between.high) {
             let tag = if between.negated {
                 "not-between"
@@ -251,7 +258,8 @@ impl FormWriter<'_> {
         {
             parts.push(call("else", &[self.write(otherwise)?])?);
         }
-        // The type of a `case` depends on all branches, and a `null` has no type, so the form must contain the type.
+        // The type of a `case` depends on all branches, and a `null` has no type, so the form must
+        // contain the type.
         call(
             "case",
             &[parts, vec![ty(&expr.get_type(self.schema).ok()?)]].concat(),

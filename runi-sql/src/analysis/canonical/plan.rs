@@ -1,8 +1,10 @@
 //! The normal form of a `select`.
 //!
-//! The form starts at the table scans. Each column is replaced by its definition, so the form does not contain aliases or the names of CTEs
-//! and subqueries. An operation that changes the rows (a filter, a join, an aggregate, a limit, a window) adds a level to the form. Columns
-//! from a lower level are marked, because `coalesce(x, 0)` below an outer join differs from the same expression above it.
+//! The form starts at the table scans. Each column is replaced by its definition, so the form does
+//! not contain aliases or the names of CTEs and subqueries. An operation that changes the rows (a
+//! filter, a join, an aggregate, a limit, a window) adds a level to the form. Columns from a lower
+//! level are marked, because `coalesce(x, 0)` below an outer join differs from the same expression
+//! above it.
 
 use super::value::literal;
 use super::{FormWriter, call, quoted, sorted};
@@ -47,7 +49,8 @@ pub(crate) fn canonical_query(
     })
 }
 
-/// The normal form of the rows of a `select`, whatever the order of its output columns; `None` if it has none.
+/// The normal form of the rows of a `select`, whatever the order of its output columns; `None` if
+/// it has none.
 pub(crate) fn canonical_rows(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,
@@ -61,7 +64,8 @@ pub(crate) fn canonical_rows(
     )
 }
 
-/// The plan of a `select` with resolved names and types; `None` if it has errors or is not deterministic.
+/// The plan of a `select` with resolved names and types; `None` if it has errors or is not
+/// deterministic.
 fn analyzed_plan(
     engine: &DataFusionEngine,
     text: &SqlText<'_>,

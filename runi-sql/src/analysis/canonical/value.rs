@@ -1,4 +1,5 @@
-//! Folds constants as in a run, and converts them to the type of the value that they are compared with.
+//! Folds constants as in a run, and converts them to the type of the value that they are compared
+//! with.
 
 use super::{FormWriter, call, quoted};
 use crate::functions::checked::check_arithmetic;
@@ -17,7 +18,8 @@ use std::sync::Arc;
 const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
 impl FormWriter<'_> {
-    /// Removes a widening cast from a comparison with a constant: `cast(a as double) > 1.0` becomes `a > 1`. Returns both sides.
+    /// Removes a widening cast from a comparison with a constant: `cast(a as double) > 1.0` becomes
+    /// `a > 1`. Returns both sides.
     pub(super) fn without_widening(
         &self,
         left: &Expr,
@@ -38,8 +40,8 @@ impl FormWriter<'_> {
             .map(|(inner, value)| (literal(value), inner.clone()))
     }
 
-    /// Returns the value inside a widening cast, and the limit in the type of this value. `None` if the comparison could have another
-    /// result.
+    /// Returns the value inside a widening cast, and the limit in the type of this value. `None` if
+    /// the comparison could have another result.
     pub(super) fn narrow<'e>(
         &self,
         widened: &'e Expr,
@@ -58,7 +60,8 @@ impl FormWriter<'_> {
         (exact && value.cast_to(&to).ok()? == *limit).then_some((inner, value))
     }
 
-    /// Replaces a limit that a whole number or a date never reaches by the next one: `a > 0` becomes `a >= 1`.
+    /// Replaces a limit that a whole number or a date never reaches by the next one: `a > 0`
+    /// becomes `a >= 1`.
     pub(super) fn with_reachable_limit(
         &self,
         left: &Expr,
@@ -90,7 +93,8 @@ impl FormWriter<'_> {
         Some((op.swap()?, limit, right.clone()))
     }
 
-    /// For a numeric cast that never fails and keeps the order: the value inside the cast, and the type of this value.
+    /// For a numeric cast that never fails and keeps the order: the value inside the cast, and the
+    /// type of this value.
     pub(super) fn widened<'e>(&self, expr: &'e Expr) -> Option<(&'e Expr, ArrowType)> {
         let Expr::Cast(cast) = expr else { return None };
         let from = cast.expr.get_type(self.schema).ok()?;
@@ -100,7 +104,8 @@ impl FormWriter<'_> {
             .then_some((&*cast.expr, from))
     }
 
-    /// The value of an expression that is the same in every row and every run. `None` for other expressions.
+    /// The value of an expression that is the same in every row and every run. `None` for other
+    /// expressions.
     pub(super) fn constant(&self, expr: &Expr) -> Option<ScalarValue> {
         if let Expr::Literal(value, _) = expr {
             return Some(value.clone());
@@ -130,7 +135,8 @@ impl FormWriter<'_> {
     }
 }
 
-/// The whole number or date before or after this one. `None` for other values, and at the end of the type.
+/// The whole number or date before or after this one. `None` for other values, and at the end of
+/// the type.
 fn neighbor(value: &ScalarValue, step: i8) -> Option<ScalarValue> {
     use ScalarValue::{Date32, Int8, Int16, Int32, Int64, UInt8, UInt16, UInt32, UInt64};
     Some(match value {
@@ -169,7 +175,8 @@ fn is_constant_node(expr: &Expr) -> bool {
     }
 }
 
-/// The form of a value with its type. `None` for lists, structs and binary values, because their text may be incomplete.
+/// The form of a value with its type. `None` for lists, structs and binary values, because their
+/// text may be incomplete.
 pub(super) fn literal(value: &ScalarValue) -> Option<String> {
     let text = match value {
         _ if value.is_null() => "null".to_owned(),

@@ -1,4 +1,5 @@
-//! The lineage of one column: its source columns, the columns that it equals, and whether it can be null.
+//! The lineage of one column: its source columns, the columns that it equals, and whether it can be
+//! null.
 
 use crate::analysis::nulls::ColumnSet;
 use datafusion::arrow::datatypes::Field;
@@ -14,7 +15,8 @@ pub(crate) type SourceColumns = BTreeMap<ColumnRef, Dependence>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PlanColumn {
     pub(crate) from: SourceColumns,
-    /// Columns that have the same values because of a condition such as `a = b`, although this column is not computed from them.
+    /// Columns that have the same values because of a condition such as `a = b`, although this
+    /// column is not computed from them.
     pub(crate) equals: SourceColumns,
     pub(crate) nullable: bool,
     /// The reason if the lineage is unknown.

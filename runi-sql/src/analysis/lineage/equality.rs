@@ -1,4 +1,5 @@
-//! Finds columns that are equal because of a condition. Each of them reveals the values of the other.
+//! Finds columns that are equal because of a condition. Each of them reveals the values of the
+//! other.
 
 use super::PlanLineage;
 use super::column::{LineageScopes, PlanColumn};
@@ -14,8 +15,8 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use runi_model::sql::Influence;
 use std::collections::BTreeSet;
 
-/// Functions that combine several columns without comparing them. Any other one may tell whether they are equal, or whether one is a part of
-/// another.
+/// Functions that combine several columns without comparing them. Any other one may tell whether
+/// they are equal, or whether one is a part of another.
 const COMBINING: &[&str] = &[
     "btrim",
     "ceil",
@@ -80,7 +81,8 @@ impl PlanLineage {
         found
     }
 
-    /// The equalities that an aggregate can tell, as in `bool_or(a = b)`. A condition on it may choose the groups in which they hold.
+    /// The equalities that an aggregate can tell, as in `bool_or(a = b)`. A condition on it may
+    /// choose the groups in which they hold.
     pub(crate) fn equalities_in_aggregates<'e>(
         &mut self,
         aggregates: &'e [Expr],
@@ -117,7 +119,8 @@ impl PlanLineage {
         found
     }
 
-    /// Finds the equalities in an expression that is true or false, or either of them if `is` is `None`.
+    /// Finds the equalities in an expression that is true or false, or either of them if `is` is
+    /// `None`.
     fn find_equalities<'e>(
         &mut self,
         expr: &'e Expr,
@@ -232,7 +235,8 @@ impl PlanLineage {
         });
     }
 
-    /// Records for both sides of each equality that their columns have the values of the other side.
+    /// Records for both sides of each equality that their columns have the values of the other
+    /// side.
     pub(crate) fn equate(
         &mut self,
         equalities: Vec<Equality<'_>>,
@@ -267,7 +271,8 @@ impl PlanLineage {
         self.lineage_of(expr, &scopes, Influence::Transformation)
     }
 
-    /// Records that the columns of `expr`, and their copies, have the values of `other`. Those of an outer query are kept until it is traced.
+    /// Records that the columns of `expr`, and their copies, have the values of `other`. Those of
+    /// an outer query are kept until it is traced.
     fn record(
         &mut self,
         expr: &Expr,
@@ -306,8 +311,9 @@ impl PlanLineage {
     }
 }
 
-/// The parts of a compared value in which several columns are combined so that a limit can tell whether they are equal, as in
-/// `(a - b) * (a - b) < 1`. One limit of `a / b` only tells which is larger, but two can enclose 1.
+/// The parts of a compared value in which several columns are combined so that a limit can tell
+/// whether they are equal, as in `(a - b) * (a - b) < 1`. One limit of `a / b` only tells which is
+/// larger, but two can enclose 1.
 fn mixed(value: &Expr, has_two_limits: bool) -> Vec<Equality<'_>> {
     use Operator::{BitwiseAnd, BitwiseOr, Divide, Modulo, Multiply};
     let mut found = Vec::new();

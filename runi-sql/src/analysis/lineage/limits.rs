@@ -1,4 +1,5 @@
-//! Finds columns that a condition encloses between two limits, such as `a >= b and a <= b`. They are about equal.
+//! Finds columns that a condition encloses between two limits, such as `a >= b and a <= b`. They
+//! are about equal.
 
 use super::column::LineageScopes;
 use super::operators::without_wrappers;
@@ -7,7 +8,8 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{ExprSchema, ScalarValue};
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 
-/// A comparison of two columns, or of a column and a subquery, with `<`, `>`, `<=` or `>=`, such as `a < b + 1`.
+/// A comparison of two columns, or of a column and a subquery, with `<`, `>`, `<=` or `>=`, such as
+/// `a < b + 1`.
 struct ColumnLimit<'e> {
     columns: (&'e Expr, &'e Expr),
     offset: LimitOffset,
@@ -17,7 +19,8 @@ struct ColumnLimit<'e> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum LimitOffset {
     Nothing,
-    /// About a month or more. A date that is known up to a month is as coarse as `@mask(generalise)` makes it.
+    /// About a month or more. A date that is known up to a month is as coarse as
+    /// `@mask(generalise)` makes it.
     Far,
     Near,
 }

@@ -1,7 +1,9 @@
-//! Finds the source columns of each output column, and the columns that determine which rows are in the output.
+//! Finds the source columns of each output column, and the columns that determine which rows are in
+//! the output.
 //!
-//! The plan must be analyzed but not optimized, because the optimizer can remove parts of it. This module also finds out which columns can
-//! be null, because DataFusion is less precise (see [`super::nulls`]). If a plan node is not supported, its columns are marked as opaque.
+//! The plan must be analyzed but not optimized, because the optimizer can remove parts of it. This
+//! module also finds out which columns can be null, because DataFusion is less precise (see
+//! [`super::nulls`]). If a plan node is not supported, its columns are marked as opaque.
 
 mod column;
 mod equality;
@@ -261,7 +263,8 @@ impl PlanLineage {
             .collect()
     }
 
-    /// Records that the value of `expr` determines the rows: the rule of [`runi_model::sql::OperatorKind::Choice`].
+    /// Records that the value of `expr` determines the rows: the rule of
+    /// [`runi_model::sql::OperatorKind::Choice`].
     fn choose_rows(&mut self, expr: &Expr, scopes: LineageScopes<'_>) {
         let column = self.lineage_of(expr, scopes, Influence::Transformation);
         self.add_row_influences([&column]);

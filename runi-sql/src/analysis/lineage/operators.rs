@@ -44,7 +44,8 @@ const NULL_WITHOUT_VALUES: &[&str] = &[
     "sum",
 ];
 
-/// The operator of an expression for its direct parts. In case of doubt, their values decide whether the result is null.
+/// The operator of an expression for its direct parts. In case of doubt, their values decide
+/// whether the result is null.
 pub(super) fn operator(expr: &Expr) -> OperatorKind {
     let is_computation = match expr {
         Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::IsUnknown(_) | Expr::IsNotUnknown(_) => {
@@ -89,7 +90,8 @@ pub(super) fn makes_blank_null(expr: &Expr) -> bool {
     matches!(expr, Expr::ScalarFunction(function) if function.name() == "nullif" && function.args.get(1).is_some_and(is_empty_text))
 }
 
-/// The text of which an expression only tells whether it is empty, such as `name` in `name <> ''` and in `length(name) > 0`.
+/// The text of which an expression only tells whether it is empty, such as `name` in `name <> ''`
+/// and in `length(name) > 0`.
 pub(super) fn compared_with_blank(expr: &Expr) -> Option<&Expr> {
     use SqlOperator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
     let (left, op, right) = match expr {
@@ -171,8 +173,9 @@ pub(super) fn aggregate(name: &str) -> OperatorKind {
     }
 }
 
-/// The masks that still hide a value after this expression was computed from it. After any other computation, a mask could show too much: the
-/// last four characters of `concat('....', left(name, 4))` are the first ones of the name.
+/// The masks that still hide a value after this expression was computed from it. After any other
+/// computation, a mask could show too much: the last four characters of
+/// `concat('....', left(name, 4))` are the first ones of the name.
 pub(super) fn masks_after(expr: &Expr) -> MaskSet {
     let is_value = MaskSet::VALUE.or(MaskSet::ALONE);
     let same_text = MaskSet::KEYED
@@ -194,7 +197,8 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
                 joined([binary.left.as_ref(), binary.right.as_ref()].into_iter())
             }
             SqlOperator::Divide if drops_digits(&binary.right) => MaskSet::ENCRYPT,
-            // All numbers and dates have the same length. After an operation with a constant, the value can still be read.
+            // All numbers and dates have the same length. After an operation with a constant, the
+            // value can still be read.
             SqlOperator::Plus
             | SqlOperator::Minus
             | SqlOperator::Multiply
@@ -227,7 +231,8 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
             ("struct" | "named_struct", _) => is_value,
             // Of a map, the trace knows better.
             ("get_field", _) => MaskSet::ALL,
-            // Without `g`, it would only remove the first character. The result can be empty because of the value.
+            // Without `g`, it would only remove the first character. The result can be empty
+            // because of the value.
             ("regexp_replace", [_, pattern, to, flags])
                 if cleans(pattern) && is_separator(to) && is_text(flags, &["g", "gi", "ig"]) =>
             {
@@ -254,7 +259,8 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
     }
 }
 
-/// Whether a division by this constant returns a whole number without the last digits, as in `salary / 10000`.
+/// Whether a division by this constant returns a whole number without the last digits, as in
+/// `salary / 10000`.
 fn drops_digits(divisor: &Expr) -> bool {
     let Expr::Literal(value, _) = divisor else {
         return false;
@@ -299,7 +305,8 @@ fn is_text(expr: &Expr, texts: &[&str]) -> bool {
         .is_some_and(|text| texts.iter().any(|known| known.eq_ignore_ascii_case(text)))
 }
 
-/// Whether a pattern finds characters that do not tell texts apart: no digits, and no letters or all of them, as `[^0-9+]` does.
+/// Whether a pattern finds characters that do not tell texts apart: no digits, and no letters or
+/// all of them, as `[^0-9+]` does.
 fn cleans(pattern: &Expr) -> bool {
     let Some(Ok(hir)) = literal_text(pattern).map(regex_syntax::parse) else {
         return false;
@@ -332,7 +339,8 @@ fn cleans(pattern: &Expr) -> bool {
     !('0'..='9').any(finds) && (has_all_letters() || !found.any(char::is_alphanumeric))
 }
 
-/// Whether both are texts without letters and digits, and `to` is not longer. Otherwise, the length would show how often `from` was replaced.
+/// Whether both are texts without letters and digits, and `to` is not longer. Otherwise, the length
+/// would show how often `from` was replaced.
 fn is_shorter_punctuation(from: &Expr, to: &Expr) -> bool {
     let (Some(from), Some(to)) = (literal_text(from), literal_text(to)) else {
         return false;
@@ -359,7 +367,8 @@ pub(super) fn masks_after_aggregate(name: &str) -> MaskSet {
     }
 }
 
-/// The part that is null in exactly the same rows: `x` for `lower(x)`, and for `case when … then lower(x) else x end`.
+/// The part that is null in exactly the same rows: `x` for `lower(x)`, and for
+/// `case when … then lower(x) else x end`.
 pub(crate) fn null_with(expr: &Expr) -> Option<&Expr> {
     let only_part = |parts: &mut dyn Iterator<Item = &Expr>| -> Option<usize> {
         let mut others = parts

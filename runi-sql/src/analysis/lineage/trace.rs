@@ -21,7 +21,8 @@ pub(super) struct TracedSubquery {
     pub(super) columns: Vec<PlanColumn>,
     /// The columns that determine its rows.
     pub(super) rows: SourceColumns,
-    /// Columns of outer queries that a condition of the subquery compares for equality, with the other side.
+    /// Columns of outer queries that a condition of the subquery compares for equality, with the
+    /// other side.
     pub(super) equals: Vec<(Column, PlanColumn)>,
 }
 
@@ -41,8 +42,8 @@ impl PlanLineage {
         lineage
     }
 
-    /// Applies the rule of an operator to a part that it reads. `masks` still hide the part in the result, and `into` depends on the result as
-    /// `how` says.
+    /// Applies the rule of an operator to a part that it reads. `masks` still hide the part in the
+    /// result, and `into` depends on the result as `how` says.
     fn read(
         &mut self,
         (operator, masks): MaskingRule,
@@ -144,7 +145,8 @@ impl PlanLineage {
                     )
                 });
             }
-            // Dates and texts become numbers whose last digits say more than the coarsest step for their own type.
+            // Dates and texts become numbers whose last digits say more than the coarsest step for
+            // their own type.
             Expr::Cast(cast) if !is_same_kind(&cast.expr, cast.field.data_type(), scopes) => {
                 let masks = MaskSet::KEYED
                     .or(MaskSet::PARTIAL)
@@ -169,7 +171,8 @@ impl PlanLineage {
                     into,
                 );
             }
-            // So is whether a float is NaN. But this can be computed so that it depends on the value.
+            // So is whether a float is NaN. But this can be computed so that it depends on the
+            // value.
             Expr::ScalarFunction(function)
                 if function.name() == "isnan"
                     && function
@@ -211,7 +214,8 @@ impl PlanLineage {
         how: Dependence,
         into: &mut PlanColumn,
     ) {
-        // If all results are null in the same rows, the conditions do not decide where there is a value.
+        // If all results are null in the same rows, the conditions do not decide where there is a
+        // value.
         let decided_by = null_with(expr);
         let condition = if decided_by.is_some() {
             OperatorKind::Computation
@@ -219,7 +223,8 @@ impl PlanLineage {
             OperatorKind::Condition
         };
 
-        // If all results are values of one column, conditions on the same column say nothing more about it.
+        // If all results are values of one column, conditions on the same column say nothing more
+        // about it.
         let says_more = |part: &&Expr| {
             let Some(Expr::Column(column)) = decided_by else {
                 return true;
@@ -355,7 +360,8 @@ impl PlanLineage {
         subquery: &Subquery,
         scopes: LineageScopes<'_>,
     ) -> TracedSubquery {
-        // A condition is read for its value and for its equalities. Without this, the work would double with each level of nesting.
+        // A condition is read for its value and for its equalities. Without this, the work would
+        // double with each level of nesting.
         let key = Arc::as_ptr(&subquery.subquery) as usize;
         if let Some(traced) = self.subqueries.get(&key) {
             return traced.clone();

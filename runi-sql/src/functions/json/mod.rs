@@ -1,4 +1,5 @@
-//! Functions for the type `json`, with the names and the meaning that they have in DuckDB. `docs/json.md` describes them.
+//! Functions for the type `json`, with the names and the meaning that they have in DuckDB.
+//! `docs/json.md` describes them.
 
 mod operators;
 mod path;

@@ -1,4 +1,5 @@
-//! Paths to a part of a JSON value, as DuckDB writes them: `$.items[0]."unit price"`, the pointer `/items/0`, a key, or an index.
+//! Paths to a part of a JSON value, as DuckDB writes them: `$.items[0]."unit price"`, the pointer
+//! `/items/0`, a key, or an index.
 
 use runi_io::json::JsonText;
 

@@ -1,4 +1,5 @@
-//! `runi artifact keys …`: one file per subcommand. Private keys belong to the user, public ones are in `Runi.toml`.
+//! `runi artifact keys …`: one file per subcommand. Private keys belong to the user, public ones
+//! are in `Runi.toml`.
 
 mod generate;
 mod list;
@@ -72,7 +73,8 @@ fn check_new(name: &str, global: &GlobalArgs) -> Result<(), CommandError> {
     if trusted(global)?.contains_key(name) {
         return Err(
             CommandError::usage(format!("`Runi.toml` already has a key `{name}`")).hint(format!(
-                "choose another name; `runi artifact keys rotate {name}` replaces a key that is still valid"
+                "choose another name; `runi artifact keys rotate {name}` replaces a key that is \
+                 still valid"
             )),
         );
     }

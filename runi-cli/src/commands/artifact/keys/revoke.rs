@@ -53,7 +53,8 @@ pub(super) fn exec(
         .filter(|(name, key)| name.starts_with(&earlier) && key.revoked.is_none())
     {
         shell.warn(&format!(
-            "the replaced key `{name}` is still trusted; `runi artifact keys revoke {name}` ends this, too"
+            "the replaced key `{name}` is still trusted; `runi artifact keys revoke {name}` ends \
+             this, too"
         ));
     }
     Ok(Exit::Ok)

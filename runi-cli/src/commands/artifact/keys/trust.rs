@@ -1,4 +1,5 @@
-//! `runi artifact keys trust`: trusts an existing key, such as that of a colleague, or the identity of a workflow.
+//! `runi artifact keys trust`: trusts an existing key, such as that of a colleague, or the identity
+//! of a workflow.
 
 use crate::cli::GlobalArgs;
 use crate::error::{CommandError, Exit};

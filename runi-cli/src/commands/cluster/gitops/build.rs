@@ -1,6 +1,8 @@
-//! `runi cluster gitops build`, which only servers start, in a slice: makes a signed artifact of a commit.
+//! `runi cluster gitops build`, which only servers start, in a slice: makes a signed artifact of a
+//! commit.
 //!
-//! It reads the objects of git in `repository`, and never checks them out. It prints a new public key, a line break, and the archive.
+//! It reads the objects of git in `repository`, and never checks them out. It prints a new public
+//! key, a line break, and the archive.
 
 use crate::cli::{DiagnosticFormat, GlobalArgs};
 use crate::commands::artifact::inspect::compare;
@@ -148,7 +150,8 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-/// Refuses what `runi diff` denies, if the policy of one of these versions demands this. So a commit cannot switch it off for itself.
+/// Refuses what `runi diff` denies, if the policy of one of these versions demands this. So a
+/// commit cannot switch it off for itself.
 fn check_changes(
     running: &Artifact,
     accepted: Option<&Artifact>,

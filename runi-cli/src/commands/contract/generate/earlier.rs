@@ -14,7 +14,8 @@ use std::path::Path;
 /// How many versions of the contract's file are read.
 const MAX_VERSIONS: usize = 50;
 
-/// The versions of a contract, each with its source at that time, newest first. Empty if git does not have them.
+/// The versions of a contract, each with its source at that time, newest first. Empty if git does
+/// not have them.
 pub(super) fn versions(
     name: &str,
     source: &str,

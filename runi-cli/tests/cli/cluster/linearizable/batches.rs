@@ -81,7 +81,8 @@ struct Progress {
 /// A run that the cluster has acknowledged.
 struct Started {
     id: String,
-    /// A clock was wrong by days meanwhile. Then idempotency keys expire, and a repeated request starts another run.
+    /// A clock was wrong by days meanwhile. Then idempotency keys expire, and a repeated request
+    /// starts another run.
     may_have_twin: bool,
 }
 
@@ -98,7 +99,8 @@ fn load(space: &Space, caller: &Caller, table: usize, progress: &Progress) -> Ve
             may_have_twin: jumps % 2 == 1 || jumps != progress.jumps.load(SeqCst),
         });
         if run.state() != State::Succeeded {
-            // The cluster gives up a run that loses its agent again and again. The next one reads its batch.
+            // The cluster gives up a run that loses its agent again and again. The next one reads
+            // its batch.
             assert!(run.reason.ends_with("for the 5th time"), "{run:?}");
             continue;
         }
@@ -149,8 +151,9 @@ impl Batches {
         });
     }
 
-    /// Asserts that the cluster has each acknowledged run once, in the right order, and that all have ended. Returns them, with those of `runi apply`.
-    /// `settle` waits until nothing writes to the tables any more.
+    /// Asserts that the cluster has each acknowledged run once, in the right order, and that all
+    /// have ended. Returns them, with those of `runi apply`. `settle` waits until nothing writes to
+    /// the tables any more.
     pub(super) fn finish(self, caller: &Caller, settle: impl FnOnce(&[Run])) -> Vec<Run> {
         self.progress.is_over.store(true, SeqCst);
         let started: Vec<Vec<Started>> = self

@@ -1,4 +1,5 @@
-//! Clients that count up and read the versions of secrets at each server, and the check of what they have seen.
+//! Clients that count up and read the versions of secrets at each server, and the check of what
+//! they have seen.
 
 use super::eventually;
 use crate::cluster::caller::Caller;
@@ -14,11 +15,13 @@ use tonic::{Code, Status};
 
 /// Between two calls of a client.
 const PAUSE: Duration = Duration::from_millis(100);
-/// After this time without an answer, a client makes its next call. It still records a later answer.
+/// After this time without an answer, a client makes its next call. It still records a later
+/// answer.
 const NEXT: Duration = Duration::from_millis(400);
 /// After this time, a client gives a call up.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// The time that the checker needs doubles with each call that has no answer. So the clients go on with another secret after this number.
+/// The time that the checker needs doubles with each call that has no answer. So the clients go on
+/// with another secret after this number.
 const MAX_OPEN: usize = 8;
 /// The same for all calls of a secret.
 const MAX_CALLS: usize = 200;
@@ -26,7 +29,8 @@ const MAX_CALLS: usize = 200;
 /// A call, and what the cluster has answered.
 #[derive(Debug, Clone)]
 enum Call {
-    /// Stores a secret, and returns its version. `None` means that the client got no answer. The cluster may have stored the secret or not.
+    /// Stores a secret, and returns its version. `None` means that the client got no answer. The
+    /// cluster may have stored the secret or not.
     Store(Option<u32>),
     /// Returns the version. Zero if there is none.
     Read(u32),
@@ -52,7 +56,8 @@ impl Specification for Secret {
     }
 }
 
-/// The calls of one secret, and their answers, in the order of time. For the checker, each call is a process of its own.
+/// The calls of one secret, and their answers, in the order of time. For the checker, each call is
+/// a process of its own.
 #[derive(Default)]
 struct Calls {
     actions: Vec<(usize, Action<Call>)>,
@@ -220,7 +225,8 @@ impl Clients {
         eventually("writes", || (later() >= 5).then_some(()));
     }
 
-    /// Asserts that all answers are those of a single node, and that no write is lost. Returns the number of versions of all secrets.
+    /// Asserts that all answers are those of a single node, and that no write is lost. Returns the
+    /// number of versions of all secrets.
     pub(super) fn finish(self, caller: &Caller) -> usize {
         drop(self.runtime);
         let mut seen = self.seen.lock().unwrap();

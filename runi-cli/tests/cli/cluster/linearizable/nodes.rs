@@ -1,4 +1,5 @@
-//! Three servers and three agents, each with its own network namespace and clock. Servers have small disks. This needs a sandbox.
+//! Three servers and three agents, each with its own network namespace and clock. Servers have
+//! small disks. This needs a sandbox.
 
 use super::eventually;
 use crate::cluster::clocks::Clocks;
@@ -104,7 +105,8 @@ impl Nodes {
         nodes
     }
 
-    /// Repeats a command until it succeeds. On a busy computer, servers elect a leader without any fault.
+    /// Repeats a command until it succeeds. On a busy computer, servers elect a leader without any
+    /// fault.
     pub(super) fn insist(&self, arguments: &[&str]) -> String {
         eventually(&arguments.join(" "), || {
             let output = self.cluster.run(&self.data, arguments);
@@ -145,7 +147,8 @@ impl Nodes {
                     .filter_map(|(name, value)| Some((name, value?))),
             )
             .env_remove("RUNI_CLUSTER");
-        // In the group of the test, a paused node would get SIGHUP when the shell ends that has started the test.
+        // In the group of the test, a paused node would get SIGHUP when the shell ends that has
+        // started the test.
         command
             .process_group(0)
             .env("RUNI_TEST_AGENT_TIMEOUT", TIMEOUT);
@@ -164,7 +167,8 @@ impl Nodes {
         })
     }
 
-    /// The processes, control groups and files that runs still have. The namespaces of a slice end with its processes.
+    /// The processes, control groups and files that runs still have. The namespaces of a slice end
+    /// with its processes.
     pub(super) fn leftovers(&self, runs: &[Run]) -> Vec<PathBuf> {
         let is_slice = |process: &PathBuf| {
             std::fs::read_to_string(process.join("cmdline"))

@@ -1,4 +1,5 @@
-//! Schedules with a cron pattern. `tests/oracles/cluster/test_schedules.py` has written the expected times.
+//! Schedules with a cron pattern. `tests/oracles/cluster/test_schedules.py` has written the
+//! expected times.
 
 use super::{DAY, HOUR, MINUTE, Replay, Scenario, at, cron, deployment};
 use crate::scheduling::schedules::timestamp;
