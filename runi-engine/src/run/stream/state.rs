@@ -142,10 +142,11 @@ pub(super) fn tables(
             Some(&binding.contract),
             root,
         ))?;
+        let location = serde_json::to_string(location).ok()?;
         Some((
             node.name.clone(),
             digest(blake3::hash(
-                format!("{}{location:?}{version}", binding.hash).as_bytes(),
+                format!("{}{location}{version}", binding.hash).as_bytes(),
             )),
         ))
     };
