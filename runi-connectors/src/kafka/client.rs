@@ -1,6 +1,5 @@
 //! The clients of one connection: their settings, their errors, and questions about topics.
 
-use super::read::TopicSnapshots;
 use super::registry::SchemaRegistry;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
@@ -98,7 +97,6 @@ pub(super) struct KafkaCluster {
     asker: BaseConsumer<ClientEvents>,
     pub(super) producer: Mutex<Option<BaseProducer<ClientEvents>>>,
     pub(super) registry: Option<Arc<SchemaRegistry>>,
-    pub(super) snapshots: TopicSnapshots,
 }
 
 impl fmt::Debug for KafkaCluster {
@@ -171,7 +169,6 @@ impl KafkaCluster {
             asker,
             producer: Mutex::default(),
             registry,
-            snapshots: TopicSnapshots::default(),
         })
     }
 

@@ -18,7 +18,7 @@ pub use types::{KafkaLogin, TopicDescription};
 
 use client::KafkaCluster;
 use produce::ProducePlan;
-use read::TopicLog;
+use read::{TopicLog, TopicSnapshots};
 use registry::SchemaRegistry;
 use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee};
@@ -38,7 +38,8 @@ pub struct KafkaConnector {
     secrets: SecretOrigins,
     root: PathBuf,
     /// They stay connected, because a stream needs them for each batch.
-    clusters: Mutex<BTreeMap<String, Arc<KafkaCluster>>>,
+    clusters: Arc<Mutex<BTreeMap<String, Arc<KafkaCluster>>>>,
+    snapshots: TopicSnapshots,
 }
 
 impl KafkaConnector {
@@ -53,7 +54,8 @@ impl KafkaConnector {
             logins,
             secrets,
             root,
-            clusters: Mutex::default(),
+            clusters: Arc::default(),
+            snapshots: TopicSnapshots::default(),
         }
     }
 
@@ -140,12 +142,19 @@ impl From<KafkaConnector> for Connector {
 }
 
 impl Source for KafkaConnector {
+    fn for_run(&self) -> Option<Arc<dyn Source>> {
+        Some(Arc::new(Self {
+            clusters: Arc::clone(&self.clusters),
+            ..Self::new(self.logins.clone(), self.secrets.clone(), self.root.clone())
+        }))
+    }
+
     fn read(
         &self,
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
-        self.open(spec)?.read_all(spec, options)
+        self.open(spec)?.read_all(&self.snapshots, spec, options)
     }
 }
 

@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Brokers do not tell the size of a range, so progress counts this many bytes for each offset.
 const GUESSED_BYTES: u64 = 128;
 
-/// What the open readers of each topic read.
+/// What the open readers of one run read, by topic address.
 pub(super) type TopicSnapshots = Mutex<BTreeMap<String, Weak<TopicSnapshot>>>;
 
 /// A run may read a source twice, and must get the same messages.
@@ -73,12 +73,11 @@ impl TopicLog {
     /// file, the first messages tell the drift.
     pub(super) fn read_all(
         &self,
+        snapshots: &TopicSnapshots,
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
-        let open = lock(&self.cluster.snapshots)
-            .get(&self.topic)
-            .and_then(Weak::upgrade);
+        let open = lock(snapshots).get(&self.address()).and_then(Weak::upgrade);
         let snapshot = match open {
             Some(open) => open,
             None => Arc::new(TopicSnapshot {
@@ -86,7 +85,7 @@ impl TopicLog {
                 pieces: Mutex::default(),
             }),
         };
-        lock(&self.cluster.snapshots).insert(self.topic.clone(), Arc::downgrade(&snapshot));
+        lock(snapshots).insert(self.address(), Arc::downgrade(&snapshot));
         let mut pass = SnapshotPass::new(
             self,
             snapshot,

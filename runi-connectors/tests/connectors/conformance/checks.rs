@@ -52,7 +52,8 @@ pub(super) fn an_abort_leaves_no_rows_or_locks(fixture: &Fixture) {
 }
 
 pub(super) fn a_commit_can_be_repeated(fixture: &Fixture) {
-    let (_staged, prepared) = fixture.prepare(&[1, 2], &BatchIdentity::default());
+    let (mut staged, prepared) = fixture.prepare(&[1, 2], &BatchIdentity::default());
+    staged.keep(true);
     assert_eq!(
         commit(&fixture.connector, &prepared),
         CommitOutcome::Published
@@ -89,12 +90,14 @@ pub(super) fn a_concurrent_writer_is_rejected_or_serialized(fixture: &Fixture) {
         second => {
             let mut second = second.unwrap();
             let prepared = second.prepare(&BatchIdentity::default()).unwrap();
+            second.keep(true);
             assert_eq!(commit(&rival, &prepared), CommitOutcome::Published);
             fixture.expected(&[1], &[2])
         }
     };
 
     let prepared = first.prepare(&BatchIdentity::default()).unwrap();
+    first.keep(true);
     assert_eq!(
         commit(&fixture.connector, &prepared),
         CommitOutcome::Published
@@ -108,7 +111,9 @@ pub(super) fn a_late_recovery_keeps_newer_rows(fixture: &Fixture) {
     fixture.load(&[2]);
 
     let mut expected = fixture.expected(&[1], &[2]);
-    if commit(&fixture.reconnect(), &late) == CommitOutcome::Published {
+    let outcome = commit(&fixture.reconnect(), &late);
+    // A late overwrite may count as committed and since replaced, but never wins.
+    if outcome == CommitOutcome::Published && fixture.mode.keeps_rows() {
         expected.push(3);
     }
     assert_eq!(fixture.ids(), expected);

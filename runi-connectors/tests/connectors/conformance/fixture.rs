@@ -104,8 +104,10 @@ impl Fixture {
 
     /// Runs a whole transaction.
     pub(super) fn load(&self, ids: &[i64]) {
-        let (_staged, prepared) = self.prepare(ids, &BatchIdentity::default());
+        let (mut staged, prepared) = self.prepare(ids, &BatchIdentity::default());
+        staged.keep(true);
         assert_eq!(commit(&self.connector, &prepared), CommitOutcome::Published);
+        staged.keep(false);
     }
 
     pub(super) fn open(&self, location: &DataLocation) -> Result<OpenSource, StorageError> {
