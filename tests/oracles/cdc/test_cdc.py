@@ -453,12 +453,12 @@ def test_changed_tables(follower, tmp_path):
         ),
     ]:
         sql(change)
-        workspace.catch_up("--memory", "16MB", reloads=why)
+        workspace.catch_up("--memory", "16MiB", reloads=why)
 
     # Together they are too large for one batch.
     for state in "abc":
         sql(f"update shop.orders set state = '{state}' where id % 5 = {ord(state) % 5}")
-    assert workspace.catch_up("--memory", "16MB").count("read so far") > 1
+    assert workspace.catch_up("--memory", "16MiB").count("read so far") > 1
 
     sql("delete from shop.orders where id > 20; alter table shop.orders drop state")
     assert "required field `state` is missing" in workspace.run("run", exit=1)

@@ -407,7 +407,8 @@ def test_swapped_tables(workspace):
     workspace.expect("select id from orders order by id", ["1", "2", "3"])
 
 
-# Stands for `duckdb`. At the first commit, it runs `MEANWHILE`, and kills Runi. DuckDB is the first of the three systems to commit.
+# Stands for `duckdb`. At the first commit, it runs `MEANWHILE`, and kills Runi.
+# Databases commit in the order of their paths, so `shop.duckdb` is the first.
 KILLER = """#!{python}
 import os, subprocess, sys
 program = subprocess.Popen([{duckdb!r}, *sys.argv[1:]], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
@@ -632,7 +633,7 @@ def test_erasure(workspace, tmp_path):
 
     workspace.run("privacy", "erase", "Person.id=Annabel", "--yes", exit=None)
     workspace.expect("select id from people order by amount", ["ANNABEL", "Bob"])
-    assert b"Annabel" not in (tmp_path / "shop.db").read_bytes()
+    assert b"Annabel" not in (tmp_path / "shop.sqlite").read_bytes()
     workspace.expect("select row_count from runi_loads", ["2"])
 
 
@@ -693,7 +694,7 @@ def test_untrusted_files(workspace, tmp_path):
 def test_generated_contracts(workspace, runi, tmp_path):
     """`init --from`, `contract gen` and `contract validate` work on each system."""
     for system, place in zip(
-        SYSTEMS, [workspace.url, tmp_path / "shop.db", tmp_path / "shop.duckdb"]
+        SYSTEMS, [workspace.url, tmp_path / "shop.sqlite", tmp_path / "shop.duckdb"]
     ):
         columns = "id int primary key, paid boolean not null, amount decimal(8, 2), mail varchar(40) unique, day date"
         workspace.sql(

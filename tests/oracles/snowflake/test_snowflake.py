@@ -1,6 +1,6 @@
 """Snowflake sources and sinks against the fakesnow emulator, not Snowflake itself.
 
-The official driver reads the tables. `snowflake_proxy.py` completes the protocol.
+The official driver reads the tables. `SnowflakeProxy` completes the protocol.
 """
 
 import base64
@@ -23,9 +23,16 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from snowflake.connector.arrow_context import ArrowConverterContext
 from snowflake.connector.nanoarrow_arrow_iterator import PyArrowRowIterator
-from snowflake_proxy import AUTHORITY, KEY, TURN, SnowflakeProxy, failure, stream
 
 from support.databases import contract, scenario
+from support.snowflake_proxy import (
+    AUTHORITY,
+    KEY,
+    TURN,
+    SnowflakeProxy,
+    failure,
+    stream,
+)
 from support.workspace import (
     COMMAND_TIMEOUT_SECONDS,
     Workspace,

@@ -16,6 +16,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from snowflake.connector import connect
 
 from support.databases import SYSTEMS, Databases, contract
+from support.snowflake_proxy import AUTHORITY, SnowflakeProxy
 from support.workspace import (
     delta,
     sql,
@@ -144,7 +145,17 @@ def workspace(
         {"contracts/all.contract": CONTRACTS, "features/all.dsl": FEATURE}
     )
     workspace.env |= s3.settings
-    logins = {"crm": postgres.url, "dwh": f"snowflake://ann@localhost:{fakesnow}/dwh"}
+
+    # Like Snowflake, the proxy takes a whole transaction in one request. With fakesnow
+    # alone, a kill between its statements would leave the transaction open forever.
+    proxy = SnowflakeProxy(fakesnow, "S3", is_hostile=False)
+    workspace.env["HTTPS_PROXY"] = f"http://127.0.0.1:{proxy.server_port}"
+    workspace.write("ca.pem", AUTHORITY.cert_pem.bytes().decode())
+
+    logins = {
+        "crm": postgres.url,
+        "dwh": f"snowflake://ann@acme-main/dwh?sslrootcert={tmp_path}/ca.pem",
+    }
     connections = "".join(
         f'[env.dev.connections.{name}]\nurl = "{url}"\npassword = "secret://shop/password"\n'
         for name, url in logins.items()

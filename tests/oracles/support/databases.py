@@ -16,7 +16,7 @@ class Databases(Workspace):
 
     PLACES = {
         "MYSQL": "type=mysql, connection=shop",
-        "SQLITE": 'type=sqlite, path="shop.db"',
+        "SQLITE": 'type=sqlite, path="shop.sqlite"',
         "DUCKDB": 'type=duckdb, path="shop.duckdb"',
     }
 
@@ -81,7 +81,7 @@ class Databases(Workspace):
                 statements,
             )
         with closing(
-            sqlite3.connect(self.root / "shop.db", isolation_level=None)
+            sqlite3.connect(self.root / "shop.sqlite", isolation_level=None)
         ) as connection:
             rows = [
                 row
