@@ -164,7 +164,7 @@ impl From<PostgresConnector> for Connector {
 }
 
 impl Source for PostgresConnector {
-    fn for_run(&self) -> Option<Arc<dyn Source>> {
+    fn for_run(&self, _: &[&DataLocation]) -> Option<Arc<dyn Source>> {
         Some(Arc::new(Self {
             databases: Arc::clone(&self.databases),
             snapshots: Mutex::default(),

@@ -23,10 +23,10 @@ impl SqlConnector {
             .shown
             .truncate(address.shown.rfind('/').unwrap_or_default());
         let site = self
-            .0
+            .state
             .existing(&address)?
             .ok_or_else(|| address.failed("read")(io::ErrorKind::NotFound.into()))?;
-        let mut session = self.0.connect(&site, SessionAccess::Read)?;
+        let mut session = self.state.connect(&site, SessionAccess::Read)?;
 
         let mut read =
             || {

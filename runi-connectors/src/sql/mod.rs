@@ -41,17 +41,21 @@ use runi_io::connector::{
 use runi_io::secret::SecretOrigins;
 use runi_io::sink::{CommitOutcome, SinkSpec, SinkWriter, TransactionalSink};
 use runi_io::source::{OpenSource, ReadOptions, Source, SourceSpec};
-use runi_model::ir::{DataLocation, DatabaseSystem, StorageFormat};
+use runi_model::ir::{DataLocation, DatabaseSystem, StorageFormat, TableName};
 use session::{SessionAccess, SqlSession};
 use site::TableAddress;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 /// The databases of MySQL and Snowflake in an environment, and the database files of a workspace.
 #[derive(Debug)]
-pub struct SqlConnector(Arc<SqlConnectorState>);
+pub struct SqlConnector {
+    state: Arc<SqlConnectorState>,
+    /// The sources of the current run.
+    sources: Vec<TableAddress>,
+}
 
 /// The first part of each key is that of a [`DatabaseEndpoint`](site::DatabaseEndpoint).
 #[derive(Debug)]
@@ -59,7 +63,8 @@ struct SqlConnectorState {
     logins: BTreeMap<String, DatabaseLogin>,
     secrets: SecretOrigins,
     root: PathBuf,
-    snapshots: InUse<String, read::SqlSnapshot>,
+    /// The key also has the tables that were locked before the snapshot.
+    snapshots: InUse<(String, BTreeSet<TableName>), read::SqlSnapshot>,
     /// The key also has the table, and what distinguishes a source from others.
     copies: InUse<(String, String, String), read::CopiedRows>,
     /// The key also has the table.
@@ -75,7 +80,7 @@ impl SqlConnector {
         secrets: SecretOrigins,
         root: PathBuf,
     ) -> Self {
-        Self(Arc::new(SqlConnectorState {
+        let state = Arc::new(SqlConnectorState {
             logins,
             secrets,
             root,
@@ -83,7 +88,11 @@ impl SqlConnector {
             copies: Mutex::default(),
             output_locks: Mutex::default(),
             transactions: Transactions::new(),
-        }))
+        });
+        Self {
+            state,
+            sources: Vec::new(),
+        }
     }
 
     /// Reads what Runi has stored about a table. A table that somebody has dropped or emptied has
@@ -94,10 +103,10 @@ impl SqlConnector {
         read: impl FnOnce(&mut dyn SqlSession, &state::SqlTableState) -> io::Result<T>,
     ) -> Result<T, StorageError> {
         let address = TableAddress::of(target.location)?;
-        let Some(site) = self.0.existing(&address)? else {
+        let Some(site) = self.state.existing(&address)? else {
             return Ok(T::default());
         };
-        let mut session = self.0.connect(&site, SessionAccess::Read)?;
+        let mut session = self.state.connect(&site, SessionAccess::Read)?;
         let state = state::SqlTableState::of(&*session, &address);
         let found = || {
             let exists = session.describe(&address.table)?.is_some()
@@ -136,12 +145,23 @@ impl From<SqlConnector> for Connector {
 }
 
 impl Source for SqlConnector {
+    fn for_run(&self, sources: &[&DataLocation]) -> Option<Arc<dyn Source>> {
+        let sources = sources
+            .iter()
+            .filter_map(|location| TableAddress::of(location).ok())
+            .collect();
+        Some(Arc::new(Self {
+            state: Arc::clone(&self.state),
+            sources,
+        }))
+    }
+
     fn read(
         &self,
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
     ) -> Result<OpenSource, StorageError> {
-        read::open(spec, &self.0, options, spec.interrupt)
+        read::open(spec, &self.state, &self.sources, options)
     }
 }
 
@@ -149,11 +169,11 @@ impl TransactionalSink for SqlConnector {
     type Prepared = SqlLoad;
 
     fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn SinkWriter<SqlLoad>>, StorageError> {
-        write::open(spec, &self.0)
+        write::open(spec, &self.state)
     }
 
     fn commit(&self, prepared: Vec<SqlLoad>) -> Vec<Result<CommitOutcome, StorageError>> {
-        self.0.transactions.commit(&*self.0, &prepared)
+        self.state.transactions.commit(&*self.state, &prepared)
     }
 }
 
@@ -179,8 +199,8 @@ impl MarkerStore for SqlConnector {
     fn add_marker(&self, target: &StateTarget<'_>, marker: &str) -> Result<(), StorageError> {
         let address = TableAddress::of(target.location)?;
         let mut session = self
-            .0
-            .connect(&self.0.writable(&address)?, SessionAccess::Write)?;
+            .state
+            .connect(&self.state.writable(&address)?, SessionAccess::Write)?;
         let mut add = || {
             state::create(&mut *session, &address)?;
             state::SqlTableState::of(&*session, &address).add_marker(
@@ -200,7 +220,7 @@ impl Eraser for SqlConnector {
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
     ) -> Result<ErasureMatches, StorageError> {
-        erase::erase(&self.0, &TableAddress::of(spec.location)?, filter, true)
+        erase::erase(&self.state, &TableAddress::of(spec.location)?, filter, true)
     }
 
     fn erase(
@@ -208,7 +228,12 @@ impl Eraser for SqlConnector {
         spec: &ErasureSpec<'_>,
         filter: &mut dyn ErasureFilter,
     ) -> Result<ErasureMatches, StorageError> {
-        erase::erase(&self.0, &TableAddress::of(spec.location)?, filter, false)
+        erase::erase(
+            &self.state,
+            &TableAddress::of(spec.location)?,
+            filter,
+            false,
+        )
     }
 
     fn retention_note(&self, location: &DataLocation) -> Option<&'static str> {

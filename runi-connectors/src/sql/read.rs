@@ -48,23 +48,30 @@ impl CopiedRows {
 pub(super) fn open(
     spec: &SourceSpec<'_>,
     shared: &SqlConnectorState,
+    sources: &[TableAddress],
     options: &ReadOptions,
-    interrupt: &AtomicBool,
 ) -> Result<OpenSource, StorageError> {
     let address = TableAddress::of(spec.location)?;
     let site = shared
         .existing(&address)?
         .ok_or_else(|| address.missing(spec.name))?;
 
-    let snapshot = in_use(&shared.snapshots, site.key.clone(), || {
+    let locks = address.snapshot_locks(sources);
+    let snapshot = in_use(&shared.snapshots, (site.key.clone(), locks.clone()), || {
         Ok(SqlSnapshot::default())
     })?;
     let mut kept = runi_model::lock(&snapshot);
     // After an error, the session is not put back.
-    let mut session = kept.take().map_or_else(
-        || shared.connect_until(&site, SessionAccess::Read, interrupt),
-        Ok,
-    )?;
+    let mut session = match kept.take() {
+        Some(session) => session,
+        None => {
+            let mut session = shared.connect_until(&site, SessionAccess::Read, spec.interrupt)?;
+            session
+                .lock_for_snapshot(&locks)
+                .map_err(address.failed("read"))?;
+            session
+        }
+    };
 
     let Some(mut relation) = session
         .describe(&address.table)
@@ -73,21 +80,13 @@ pub(super) fn open(
         *kept = Some(session);
         return Err(address.missing(spec.name));
     };
+    session
+        .check_snapshot(&address.table)
+        .map_err(address.failed("read"))?;
+
     relation.columns.retain(|column| column.name != LOAD);
 
-    let fields = spec
-        .contract
-        .iter()
-        .flat_map(|contract| contract.fields.iter().map(|field| &field.name));
-    let old_names = spec
-        .contract
-        .iter()
-        .flat_map(|contract| contract.renamed.iter().map(|rule| &rule.from));
-    let names = spelling::fields(
-        address.system,
-        &relation,
-        &fields.chain(old_names).collect::<Vec<_>>(),
-    );
+    let names = field_names(spec, &address, &relation);
     let matched = CopyColumns::new(spec, names.clone())?;
 
     let from = format!(
@@ -124,7 +123,7 @@ pub(super) fn open(
                     columns,
                     &from,
                     directory,
-                    interrupt,
+                    spec.interrupt,
                 )
                 .map_err(address.failed("read"))?,
             );
@@ -148,6 +147,19 @@ pub(super) fn open(
         DataFile::fixed(&spec.location.path, bytes, rows),
         options,
     ))
+}
+
+/// The name that each column has in the contract, where it may differ in case or be an old name.
+fn field_names(
+    spec: &SourceSpec<'_>,
+    address: &TableAddress,
+    relation: &SqlRelation,
+) -> Vec<String> {
+    let known = spec.contract.iter().flat_map(|contract| {
+        let fields = contract.fields.iter().map(|field| &field.name);
+        fields.chain(contract.renamed.iter().map(|rule| &rule.from))
+    });
+    spelling::fields(address.system, relation, &known.collect::<Vec<_>>())
 }
 
 fn copy(
@@ -283,12 +295,14 @@ fn condition(column: &RelationColumn, comparison: &ColumnComparison) -> Option<S
 
 /// Ends the transaction of the sources, because it would block a change, or not see it.
 pub(super) fn end_snapshot(shared: &SqlConnectorState, site: &DatabaseEndpoint) {
-    let snapshot = runi_model::lock(&shared.snapshots)
-        .get(&site.key)
-        .and_then(Weak::upgrade);
-    snapshot
+    let snapshots: Vec<_> = runi_model::lock(&shared.snapshots)
         .iter()
-        .for_each(|snapshot| *runi_model::lock(snapshot) = None);
+        .filter(|((key, _), _)| *key == site.key)
+        .filter_map(|(_, snapshot)| snapshot.upgrade())
+        .collect();
+    for snapshot in snapshots {
+        *runi_model::lock(&snapshot) = None;
+    }
 }
 
 /// Lets sources that are opened from now on see the new rows of a table.

@@ -9,6 +9,7 @@ use super::site::TableAddress;
 use runi_model::ir::TableName;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -77,6 +78,16 @@ pub(super) trait SqlSession: Debug + Send {
         each: &mut RowCallback<'_>,
     ) -> io::Result<()> {
         self.query(sql, each)
+    }
+
+    /// Keeps these tables from being replaced, before the first read takes the snapshot.
+    fn lock_for_snapshot(&mut self, _tables: &BTreeSet<TableName>) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Fails with [`runi_io::StaleSnapshot`] if the snapshot may predate an existing table.
+    fn check_snapshot(&mut self, _table: &TableName) -> io::Result<()> {
+        Ok(())
     }
 
     /// Runs a statement that only changes a temporary table. Later queries see its result.

@@ -16,6 +16,7 @@ use runi_io::{LATER, StorageError};
 #[cfg(not(all(feature = "mysql", feature = "sqlite")))]
 use runi_model::error::MissingFeature;
 use runi_model::ir::{DataLocation, DatabaseSystem, StorageFormat, TableName, database};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
@@ -50,6 +51,23 @@ pub(super) struct TableAddress {
 }
 
 impl TableAddress {
+    /// The tables to lock before taking a snapshot that reads this one and the other `sources`.
+    ///
+    /// MySQL resolves names outside of the snapshot. Without a lock, a staging table that is renamed
+    /// into place would be read with the rows that it had earlier, usually none.
+    pub(super) fn snapshot_locks(&self, sources: &[Self]) -> BTreeSet<TableName> {
+        if self.system != DatabaseSystem::MySql {
+            return BTreeSet::new();
+        }
+
+        sources
+            .iter()
+            .filter(|source| source.connection == self.connection)
+            .chain([self])
+            .map(|source| source.table.clone())
+            .collect()
+    }
+
     pub(super) fn of(location: &DataLocation) -> Result<Self, StorageError> {
         let path = &location.path;
         match (

@@ -319,15 +319,17 @@ fn attempt(
     let mask_keys = crate::mask::keys::mask_keys(pipeline, &options.secrets, &options.root)?;
     let spools = runi_io::temp::TempDirectory::create(&options.root)?;
     let privacy = Arc::new(SourcePrivacy::new(pipeline));
+    let sources = pipeline.sources().map(|(_, source)| &source.location);
+    let connectors = options.connectors.for_run(sources);
     let plugins = PluginCalls::new(!privacy.has_any_sensitive());
     let evaluation = EvaluationContext::new(clock, options.memory_limit).with_plugins(plugins);
 
     let context = Arc::new(RunContext {
         needed_rows: needed_rows(pipeline, &evaluation),
         connectors: if options.recorded {
-            options.connectors.for_run()
+            connectors
         } else {
-            options.connectors.for_run().writing_in_place()
+            connectors.writing_in_place()
         },
         run_id: record.run_id.clone(),
         scenario: pipeline.scenario.clone(),

@@ -32,10 +32,23 @@ impl Connectors {
 
     /// Applies [`Source::for_run`](crate::source::Source::for_run) to each connector.
     #[must_use]
-    pub fn for_run(&self) -> Self {
+    pub fn for_run<'a>(&self, sources: impl IntoIterator<Item = &'a DataLocation>) -> Self {
+        let mut locations = Vec::new();
+        for source in sources {
+            locations.push(source.clone());
+            locations.extend(self.outputs.as_ref().map(|outputs| outputs.of(source)));
+        }
+
         let mut scoped = self.clone();
         for connector in &mut scoped.registered {
-            if let Some(own) = connector.source().and_then(|source| source.for_run()) {
+            let handled: Vec<_> = locations
+                .iter()
+                .filter(|location| (connector.handles)(location))
+                .collect();
+            if let Some(own) = connector
+                .source()
+                .and_then(|source| source.for_run(&handled))
+            {
                 connector.source = Some(own);
             }
         }

@@ -68,7 +68,10 @@ pub trait Source: Debug + Send + Sync {
 
     /// Returns an instance with its own snapshots, or `None` if the source takes none. A run must
     /// not join the snapshot of a concurrent run, which may predate its upstream's commit.
-    fn for_run(&self) -> Option<Arc<dyn Source>> {
+    ///
+    /// `sources` are all locations that the run may read through this connector, in case they have
+    /// to be locked before the snapshot is taken.
+    fn for_run(&self, _sources: &[&DataLocation]) -> Option<Arc<dyn Source>> {
         None
     }
 

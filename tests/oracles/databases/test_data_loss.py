@@ -342,8 +342,12 @@ def test_a_mysql_backfill_does_not_cascade(workspace, mysql, child):
 
 @pytest.mark.parametrize(
     "rewrite",
-    [reload("src"), "alter table src modify id bigint"],
-    ids=["truncate", "alter type"],
+    [
+        reload("src"),
+        "alter table src modify id bigint",
+        "insert into staging select * from src; rename table src to old, staging to src",
+    ],
+    ids=["truncate", "alter type", "swap"],
 )
 def test_a_concurrently_rewritten_mysql_source_is_read_in_full(
     workspace, mysql, rewrite
@@ -351,6 +355,7 @@ def test_a_concurrently_rewritten_mysql_source_is_read_in_full(
     query(
         mysql, f"create table gate (id int); create table src (id int); {reload('src')}"
     )
+    query(mysql, "create table staging like src")
     define(
         workspace,
         *(

@@ -12,6 +12,7 @@ use runi_model::ir::TableName;
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 use runi_model::types::DataType;
+use std::collections::BTreeSet;
 use std::io;
 use zeroize::Zeroizing;
 
@@ -24,7 +25,11 @@ const INSERT_BYTES: usize = 1 << 20;
 const INSTANT: &str = "datetime(6) comment 'UTC'";
 
 #[derive(Debug)]
-pub(super) struct MySql(MySqlConnection);
+pub(super) struct MySql {
+    connection: MySqlConnection,
+    /// The sources that were missing or unreadable when the snapshot was taken.
+    unlocked: BTreeSet<TableName>,
+}
 
 impl MySql {
     pub(super) fn open(
@@ -34,9 +39,9 @@ impl MySql {
     ) -> io::Result<Self> {
         let mut connection = MySqlConnection::open(url, password)?;
         connection.execute(match access {
+            // The first read takes the snapshot, so tables can be locked before it.
             SessionAccess::Read => {
-                "set transaction isolation level repeatable read; start \
-                 transaction read only, with consistent snapshot"
+                "set transaction isolation level repeatable read; start transaction read only"
             }
             // After it has got the lock of a table, a load has to see all earlier ones.
             SessionAccess::Write => {
@@ -44,12 +49,23 @@ impl MySql {
                  start transaction"
             }
         })?;
-        Ok(Self(connection))
+        Ok(Self {
+            connection,
+            unlocked: BTreeSet::new(),
+        })
+    }
+
+    /// Takes a [metadata lock] until the transaction ends, without reading a row.
+    ///
+    /// [metadata lock]: https://dev.mysql.com/doc/refman/8.4/en/metadata-locking.html
+    fn lock_definition(&mut self, table: &TableName) -> io::Result<()> {
+        let probe = format!("select 1 from {} limit 0", self.name(table));
+        self.connection.execute(&probe)
     }
 
     /// Makes texts equal only if their bytes are.
     fn exact(&self) -> &'static str {
-        if self.0.is_mariadb {
+        if self.connection.is_mariadb {
             "utf8mb4_nopad_bin"
         } else {
             "utf8mb4_0900_bin"
@@ -131,20 +147,47 @@ fn column(
 
 impl SqlSession for MySql {
     fn execute(&mut self, sql: &str) -> io::Result<()> {
-        self.0.execute(sql)
+        self.connection.execute(sql)
     }
 
     fn query(&mut self, sql: &str, each: &mut RowCallback<'_>) -> io::Result<()> {
-        self.0.query(sql, each)
+        self.connection.query(sql, each)
+    }
+
+    fn lock_for_snapshot(&mut self, tables: &BTreeSet<TableName>) -> io::Result<()> {
+        for table in tables {
+            match self.lock_definition(table) {
+                // A source may be optional. If it is read after all, `check_snapshot` reports the error.
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied
+                    ) =>
+                {
+                    self.unlocked.insert(table.clone());
+                }
+                locked => locked?,
+            }
+        }
+        Ok(())
+    }
+
+    fn check_snapshot(&mut self, table: &TableName) -> io::Result<()> {
+        if !self.unlocked.contains(table) {
+            return Ok(());
+        }
+
+        self.lock_definition(table)?;
+        Err(runi_io::StaleSnapshot.into())
     }
 
     fn commit(&mut self) -> io::Result<()> {
-        self.0.commit()
+        self.connection.commit()
     }
 
     /// On this connection, `create table` and `alter table` would commit the rows of other tables.
     fn define(&mut self, sql: &str) -> io::Result<()> {
-        self.0.another()?.execute(sql)
+        self.connection.another()?.execute(sql)
     }
 
     fn lock(&mut self, name: &str, seconds: u32) -> io::Result<bool> {
@@ -158,7 +201,7 @@ impl SqlSession for MySql {
         create_rows(self, columns)?;
         let mut insert = |values: Vec<mysql_async::Value>, width: usize| {
             let row = format!("({})", vec!["?"; width].join(","));
-            self.0.insert(
+            self.connection.insert(
                 &format!(
                     "insert into {ROWS} values {}",
                     vec![row.as_str(); values.len() / width.max(1)].join(",")
