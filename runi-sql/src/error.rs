@@ -75,10 +75,14 @@ impl From<PluginError> for QueryError {
 
 impl From<QueryError> for StorageError {
     fn from(error: QueryError) -> Self {
-        Self::External {
-            code: error.code(),
-            category: error.category(),
-            message: error.to_string(),
+        match error {
+            QueryError::Other { context, message } => Self::Other { context, message },
+            QueryError::Plugin(error) => (*error).into(),
+            error => Self::External {
+                code: error.code(),
+                category: error.category(),
+                message: error.to_string(),
+            },
         }
     }
 }

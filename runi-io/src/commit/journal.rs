@@ -272,11 +272,12 @@ fn read_journal(
         blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, text) == Some(given));
     let mut decision = match serde_json::from_slice::<CommitDecision>(text) {
         Ok(decision) => decision,
-        // The seal is written last, so this journal is complete and some outputs may be committed.
-        Err(error) if is_sealed => {
+        // A torn write has no seal and invalid syntax. This journal is complete, so some of its
+        // outputs may be committed.
+        Err(error) if is_sealed || error.is_data() => {
             let why = format!(
                 "another version of Runi wrote this commit journal ({error}); run that version \
-                 once to complete the commit"
+                 once to complete the commit, or delete the journal to keep the outputs as they are"
             );
             return Err(StorageError::io("read", path)(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -472,9 +473,7 @@ mod tests {
         recover(root.path(), &Connectors::default()).unwrap();
         assert!(!path.exists());
 
-        let text = r#"{"participants": []}"#;
-        let seal = seal(root.path(), text.as_bytes()).unwrap();
-        std::fs::write(&path, format!("{text}\n{}\n", seal.to_hex())).unwrap();
+        std::fs::write(&path, r#"{"participants": []}"#).unwrap();
         let error = recover(root.path(), &Connectors::default()).unwrap_err();
         assert!(error.to_string().contains("another version"), "{error}");
         assert!(path.exists());

@@ -132,8 +132,8 @@ fn commit_order<'a>(
             Some(found) if found.delivery() == DeliveryGuarantee::AtLeastOnce => {
                 CommitPhase::AtLeastOnce
             }
-            Some(found) if found.checkpoints().is_some() => CommitPhase::WithCheckpoint,
-            _ => CommitPhase::WithoutCheckpoint,
+            Some(found) if found.checkpoints().is_none() => CommitPhase::WithoutCheckpoint,
+            _ => CommitPhase::WithCheckpoint,
         };
         groups.entry((phase, name)).or_default().insert(index, step);
     }
@@ -145,7 +145,13 @@ impl PublishOutcome {
     pub fn of(steps: &[JournalStep], connectors: &Connectors) -> Result<Self, StorageError> {
         let mut commit_outcomes: BTreeMap<usize, CommitOutcome> = BTreeMap::new();
         let mut failed: Option<StorageError> = None;
+        let mut failed_phase = None;
         for ((phase, name), group) in commit_order(steps, connectors) {
+            // A checkpoint must not advance past rows that another output lacks.
+            if failed_phase.is_some_and(|earlier| earlier < phase) {
+                break;
+            }
+
             let results = match connectors.named(name).and_then(Connector::sink) {
                 Some(sink) => {
                     sink.commit(group.values().map(|step| step.prepared.clone()).collect())
@@ -167,13 +173,9 @@ impl PublishOutcome {
                     }
                     Err(error) => {
                         failed.get_or_insert(error);
+                        failed_phase = Some(phase);
                     }
                 }
-            }
-
-            // Other failures do not hold up the remaining outputs.
-            if phase == CommitPhase::AtLeastOnce && failed.is_some() {
-                break;
             }
         }
 

@@ -166,6 +166,12 @@ fn after_any_error_the_next_run_leaves_each_row_once() {
             "E0815" => incomplete += 1,
             _ => assert_eq!(outputs(&fixture), before, "call {calls}: {error}"),
         }
+        let (file, _, table) = outputs(&fixture);
+        assert!(
+            file == after.0 || table == before.2,
+            "call {calls}: a table committed ahead of a file"
+        );
+
         assert!(fixture.outcome(1).error.is_none(), "call {calls}");
         assert_eq!(outputs(&fixture), after, "call {calls}: {error}");
         assert_eq!(
