@@ -358,9 +358,19 @@ impl StreamSinkChecker<'_, '_, '_> {
             );
         }
 
+        self.sink_keys(sink, mode, node, flow);
+    }
+
+    /// Checks that the keys of the sink's contract hold across batches.
+    fn sink_keys(&self, sink: &SinkTag, mode: SinkMode, node: &SinkNode, flow: &StreamFlow) {
+        let ctx = self.checker.ctx;
+        let reject = |message: &str, help: &str| {
+            ctx.emit(sink_of_stream(ctx.span(sink.range), message, help))
+        };
         let Some(contract) = node.contract.as_ref().map(|binding| &binding.contract) else {
             return;
         };
+
         // A merge keeps the last row of each key over all batches.
         let keeps_last = |columns: &[String]| {
             contract

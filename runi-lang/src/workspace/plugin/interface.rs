@@ -120,13 +120,16 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
         types: BTreeMap::new(),
     };
 
+    read_exports(&mut reader, &root, &mut interface);
+    problems.extend(reader.finish());
+    interface
+}
+
+/// Adds the functions, steps, formats and connectors, which share one namespace.
+fn read_exports(reader: &mut TomlReader<'_>, root: &DeTable<'_>, interface: &mut PluginInterface) {
     let mut names = BTreeSet::new();
     for kind in ["functions", "steps", "formats", "connectors"] {
-        for (key, value) in reader
-            .table(&root, kind)
-            .into_iter()
-            .flat_map(DeTable::iter)
-        {
+        for (key, value) in reader.table(root, kind).into_iter().flat_map(DeTable::iter) {
             let (name, is_type) = (
                 key.get_ref().to_string(),
                 matches!(kind, "formats" | "connectors"),
@@ -143,20 +146,17 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
                 );
             } else if is_type {
                 interface.types.extend(
-                    declared_type(&mut reader, value, kind == "connectors")
+                    declared_type(reader, value, kind == "connectors")
                         .map(|declared| (name, declared)),
                 );
             } else {
                 interface.functions.extend(
-                    signature(&mut reader, value, kind == "steps")
+                    signature(reader, value, kind == "steps")
                         .map(|(takes, gives)| (name, takes, gives)),
                 );
             }
         }
     }
-
-    problems.extend(reader.finish());
-    interface
 }
 
 fn is_name(name: &str) -> bool {
