@@ -142,7 +142,7 @@ impl From<KafkaConnector> for Connector {
 }
 
 impl Source for KafkaConnector {
-    fn for_run(&self) -> Option<Arc<dyn Source>> {
+    fn for_run(&self, _: &[&DataLocation]) -> Option<Arc<dyn Source>> {
         Some(Arc::new(Self {
             clusters: Arc::clone(&self.clusters),
             ..Self::new(self.logins.clone(), self.secrets.clone(), self.root.clone())

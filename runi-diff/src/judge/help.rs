@@ -30,8 +30,37 @@ pub(super) fn new_field(change: &ItemChange, after: Option<&Contract>) -> String
 /// Help for a change that is denied or needs a review.
 pub(super) fn help(change: &ItemChange) -> String {
     let part = &change.part;
+    if let Some(specific) = rule_help(change) {
+        return specific;
+    }
+
+    match change.item.kind {
+        ItemKind::Workspace => format!(
+            "undo it, or ask an owner to approve it in `Runi.toml`: `[[compatibility.accept]]` \
+             with `rule = \"{}\"`, `on = \"{part}\"`, `until`, `because` and `by`",
+            change.rule.id
+        ),
+        ItemKind::Contract => format!(
+            "undo it, or ask an owner to approve it with {}",
+            accept_tag(change)
+        ),
+        ItemKind::Scenario => format!(
+            "ask the affected consumers, then add {} above the `Scenario:`",
+            accept_tag(change)
+        ),
+        ItemKind::Step => format!(
+            "ask the affected consumers, then add {} above the `Step:`",
+            accept_tag(change)
+        ),
+    }
+}
+
+/// The next step, if the rule of this change has one of its own.
+fn rule_help(change: &ItemChange) -> Option<String> {
+    let part = &change.part;
     let column = change.columns.first().map_or("the column", String::as_str);
-    let specific = match change.rule.id {
+
+    Some(match change.rule.id {
         "F002" => format!(
             "make `{part}` optional until all producers send it, and add \
              `@drift(missing=warn)`"
@@ -111,31 +140,8 @@ pub(super) fn help(change: &ItemChange) -> String {
             "mark the contract `@deprecated(until=…)` and remove it after that date".to_owned()
         }
         "X005" | "X006" => "run `runi contract bump`".to_owned(),
-        _ => String::new(),
-    };
-
-    if !specific.is_empty() {
-        return specific;
-    }
-    match change.item.kind {
-        ItemKind::Workspace => format!(
-            "undo it, or ask an owner to approve it in `Runi.toml`: `[[compatibility.accept]]` \
-             with `rule = \"{}\"`, `on = \"{part}\"`, `until`, `because` and `by`",
-            change.rule.id
-        ),
-        ItemKind::Contract => format!(
-            "undo it, or ask an owner to approve it with {}",
-            accept_tag(change)
-        ),
-        ItemKind::Scenario => format!(
-            "ask the affected consumers, then add {} above the `Scenario:`",
-            accept_tag(change)
-        ),
-        ItemKind::Step => format!(
-            "ask the affected consumers, then add {} above the `Step:`",
-            accept_tag(change)
-        ),
-    }
+        _ => return None,
+    })
 }
 
 /// The tag that approves a change.

@@ -118,28 +118,7 @@ fn write(suite: &TestSuite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, 
         args.synthetic.settings(),
     );
 
-    for example in &proposals.examples {
-        let covers: String = example
-            .covers
-            .iter()
-            .map(|item| format!("# covers {}\n", describe(item)))
-            .collect();
-        shell.print(&format!(
-            "# {} ({})\n{covers}{}\n",
-            example.scenario, example.path, example.text
-        ));
-    }
-    proposals.skipped.iter().for_each(|(scenario, reason)| {
-        shell.status(
-            StatusTone::Warn,
-            "Skipped",
-            &format!("{scenario}: {reason}"),
-        )
-    });
-    proposals
-        .unreached
-        .iter()
-        .for_each(|item| shell.note(&format!("no example reaches {}", describe(item))));
+    print_proposals(&proposals, shell);
 
     let count = plural(proposals.examples.len() as u64, "example");
     if proposals.examples.is_empty() {
@@ -198,4 +177,30 @@ fn write(suite: &TestSuite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, 
         ),
     );
     Ok(Exit::Ok)
+}
+
+fn print_proposals(proposals: &ExampleProposals, shell: &Shell) {
+    for example in &proposals.examples {
+        let covers: String = example
+            .covers
+            .iter()
+            .map(|item| format!("# covers {}\n", describe(item)))
+            .collect();
+        shell.print(&format!(
+            "# {} ({})\n{covers}{}\n",
+            example.scenario, example.path, example.text
+        ));
+    }
+
+    proposals.skipped.iter().for_each(|(scenario, reason)| {
+        shell.status(
+            StatusTone::Warn,
+            "Skipped",
+            &format!("{scenario}: {reason}"),
+        )
+    });
+    proposals
+        .unreached
+        .iter()
+        .for_each(|item| shell.note(&format!("no example reaches {}", describe(item))));
 }

@@ -115,7 +115,7 @@ impl Fixture {
         let spec = SourceSpec::of("rows", location, Some(&contract), self.root());
         let source = self.connector.source().unwrap();
         source
-            .for_run([&self.location])
+            .for_run(&[&self.location])
             .as_deref()
             .unwrap_or(source)
             .read(&spec, &ReadOptions::default())
