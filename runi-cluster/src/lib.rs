@@ -51,7 +51,7 @@ mod util;
 
 pub use membership::backup::restore;
 pub use membership::error::NodeError;
-pub use membership::leave::{is_leaving, leave, occupy};
+pub use membership::leave::{has_left, is_leaving, leave, occupy};
 pub use membership::local_node::{join, join_as_agent, remember_servers, store_certificate};
 pub use scheduling::autoscaler::AutoscalerConfig;
 pub use server::{ClusterServer, CommitBuilder, ServerOptions};

@@ -9,7 +9,7 @@ use crate::shell::{Shell, StatusTone};
 use runi_agent::{Agent, DataDirectory, ServerConnector};
 use runi_api::v1::{Certificate, Resources};
 use runi_cluster::{
-    NodeIdentity, is_leaving, join_as_agent, occupy, remember_servers, store_certificate,
+    NodeIdentity, has_left, is_leaving, join_as_agent, occupy, remember_servers, store_certificate,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -227,6 +227,11 @@ pub(crate) async fn serve(
     let serving = tokio::spawn(Arc::clone(&agent).serve());
 
     while !interrupt.load(Relaxed) {
+        if has_left(directory) {
+            serving.abort();
+            shell.status(StatusTone::Good, "Left", "the cluster");
+            return Ok(());
+        }
         if serving.is_finished() {
             let refused = serving
                 .await

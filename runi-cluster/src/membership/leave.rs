@@ -15,6 +15,8 @@ use tonic::{Code, Status};
 /// Marks a node that was told to leave. Otherwise its empty directory would bootstrap a new
 /// cluster.
 const LEAVE_MARKER: &str = "leaving";
+/// The content of the marker once the cluster has confirmed the removal.
+const REMOVED: &str = "removed";
 /// The file that each process locks while it uses the directory.
 const LOCK: &str = "lock";
 /// How long to retry while the cluster is unreachable.
@@ -25,6 +27,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 #[must_use]
 pub fn is_leaving(directory: &Path) -> bool {
     directory.join(LEAVE_MARKER).exists()
+}
+
+/// Whether [`leave`] has removed the node from its cluster, so that its process must stop.
+#[must_use]
+pub fn has_left(directory: &Path) -> bool {
+    std::fs::read_to_string(directory.join(LEAVE_MARKER)).is_ok_and(|state| state == REMOVED)
 }
 
 fn lock_file(directory: &Path) -> io::Result<File> {
@@ -66,7 +74,9 @@ pub async fn leave(directory: &Path, waiting: impl FnMut(u64)) -> Result<String,
     };
     File::create(directory.join(LEAVE_MARKER))?.sync_all()?;
     ask(&identity, directory, waiting).await?;
-    // The process of this node ends as soon as the cluster rejects it.
+
+    // A removed server gets no more Raft messages, so the cluster may never tell its process.
+    std::fs::write(directory.join(LEAVE_MARKER), REMOVED)?;
     let lock = lock_file(directory)?;
     tokio::task::block_in_place(|| lock.lock())?;
     forget(directory)?;

@@ -188,3 +188,14 @@ fn an_agent_leaves_after_its_runs() {
             .contains("`two` removed the node `two`")
     );
 }
+
+#[test]
+fn a_removed_server_stops_without_hearing_from_the_cluster() {
+    let space = Space::empty();
+    let mut cluster = Cluster::new();
+    cluster.add_three(space.root());
+
+    std::fs::write(cluster.state("three").join("leaving"), "removed").unwrap();
+
+    cluster.wait_for_end("three");
+}
