@@ -449,9 +449,11 @@ fn a_publish_that_cannot_be_completed_is_an_error_and_nothing_is_lost() {
     std::fs::write(&directory, "no directory").unwrap();
     for _ in 0..2 {
         let unfinished = recover(root.path()).unwrap().unfinished.remove(0);
+        assert_eq!(unfinished.outputs.len(), 6);
+        // The other files are committed, but the tables wait.
         assert_eq!(
-            (unfinished.outputs.len(), unfinished.missing.as_slice()),
-            (6, ["other/c.jsonl".to_owned()].as_slice())
+            unfinished.missing,
+            ["out/table", "other/c.jsonl", "appended"]
         );
         let error = opened(root.path(), &delta("appended")).unwrap_err();
         assert!(
