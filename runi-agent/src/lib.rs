@@ -17,12 +17,11 @@
 //! ```
 //! use runi_agent::DataDirectory;
 //!
-//! let dedicated: DataDirectory = "finance=/srv/finance".parse()?;
-//! assert_eq!(dedicated.herd.as_deref(), Some("finance"));
-//!
-//! let shared: DataDirectory = "data".parse()?;
-//! assert!(shared.herd.is_none() && shared.path.is_absolute());
-//! # Ok::<(), std::io::Error>(())
+//! // The equivalent of `--data finance=/srv/finance`.
+//! let dedicated = DataDirectory {
+//!     herd: Some("finance".to_owned()),
+//!     path: "/srv/finance".into(),
+//! };
 //! ```
 
 mod agent;

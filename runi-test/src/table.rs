@@ -71,10 +71,7 @@ fn content(line: usize, message: impl Into<String>) -> TableError {
 }
 
 impl TestTable {
-    pub(crate) fn new(
-        columns: impl IntoIterator<Item = impl Into<String>>,
-        rows: Vec<TestRow>,
-    ) -> Self {
+    pub fn new(columns: impl IntoIterator<Item = impl Into<String>>, rows: Vec<TestRow>) -> Self {
         Self {
             columns: columns.into_iter().map(Into::into).collect(),
             rows,
