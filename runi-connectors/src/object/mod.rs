@@ -146,7 +146,10 @@ impl TransactionalSink for ObjectStoreConnector {
         }
 
         let target = std::path::Path::new(&spec.location.path);
-        let prefix = Box::new(ObjectPrefix::new(&spec.location.path));
+        let prefix = Box::new(ObjectPrefix::new(
+            &spec.location.path,
+            !spec.mode.keeps_rows(),
+        ));
         partitioned::open(spec, target, prefix, remote_staging(spec, target)?)
     }
 

@@ -7,8 +7,9 @@ use futures::TryStreamExt;
 use object_store::ObjectMeta;
 use runi_io::StorageError;
 use runi_io::sink::CommitOutcome;
+use runi_model::ir::is_partition_file;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
 
@@ -20,21 +21,26 @@ const AT_ONCE: usize = 8;
 pub(super) struct ObjectPrefix {
     /// It has no `/` at the end.
     address: String,
+    /// Whether the sink replaces all partitions.
+    overwrites: bool,
     staged: Vec<StagedCopy>,
 }
 
 /// What a publish needs.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PrefixPlan {
+    /// The address of the directory, if the commit replaces all of its partitions.
+    overwritten: Option<String>,
     objects: Vec<UploadPlan>,
     /// The objects to remove, by their addresses.
     outdated: Vec<(String, Option<UploadedVersion>)>,
 }
 
 impl ObjectPrefix {
-    pub(super) fn new(address: &str) -> Self {
+    pub(super) fn new(address: &str, overwrites: bool) -> Self {
         Self {
             address: address.trim_end_matches('/').to_owned(),
+            overwrites,
             staged: Vec::new(),
         }
     }
@@ -82,7 +88,11 @@ impl PartitionStore<ObjectCommit> for ObjectPrefix {
         let outdated = for_all(outdated, |name| {
             Ok((self.address_of(name), version(&self.address_of(name))?))
         })?;
-        Ok(ObjectCommit::Partitions(PrefixPlan { objects, outdated }))
+        Ok(ObjectCommit::Partitions(PrefixPlan {
+            overwritten: self.overwrites.then(|| self.address.clone()),
+            objects,
+            outdated,
+        }))
     }
 
     fn keep(&mut self, is_needed: bool) {
@@ -93,11 +103,32 @@ impl PartitionStore<ObjectCommit> for ObjectPrefix {
 }
 
 impl PrefixPlan {
+    /// Whether an unfinished overwrite would be mixed with partitions that were added after it was
+    /// prepared.
+    fn misses_newer_partitions(&self) -> Result<bool, StorageError> {
+        let Some(address) = &self.overwritten else {
+            return Ok(false);
+        };
+
+        let own = self.objects.iter().map(|object| &object.address);
+        let known: BTreeSet<_> = own
+            .chain(self.outdated.iter().map(|(address, _)| address))
+            .collect();
+        let directory = ObjectPrefix::new(address, true);
+        let is_newer =
+            |name: &String| is_partition_file(name) && !known.contains(&directory.address_of(name));
+
+        Ok(directory.list()?.iter().any(is_newer)
+            && for_all(&self.objects, UploadPlan::is_pending)?.contains(&true))
+    }
+
     /// Publishes the objects that are still staged, and then removes the outdated ones that nobody
     /// has changed since.
     pub(super) fn publish(&self) -> Result<CommitOutcome, StorageError> {
         // A row may have moved to another partition since, and would be in both.
-        if for_all(&self.objects, UploadPlan::is_overtaken)?.contains(&true) {
+        if for_all(&self.objects, UploadPlan::is_overtaken)?.contains(&true)
+            || self.misses_newer_partitions()?
+        {
             return for_all(&self.objects, UploadPlan::remove_staged).map(|_| overtaken());
         }
         let commit_outcome = combined_outcome(for_all(&self.objects, UploadPlan::publish)?);

@@ -41,7 +41,7 @@ struct ObjectWriter {
 /// What a publish needs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct UploadPlan {
-    address: String,
+    pub(super) address: String,
     staged: String,
     id: String,
     /// The version of the object that will be replaced.
@@ -240,6 +240,17 @@ pub(super) fn remove_object(address: &str, path: Path) -> Result<(), StorageErro
 }
 
 impl UploadPlan {
+    /// Whether the staged object still exists.
+    pub(super) fn is_pending(&self) -> Result<bool, StorageError> {
+        let (store, _) = store(&self.address)?;
+        let staged = Path::parse(&self.staged)
+            .map_err(StorageError::context("cannot read a prepared commit"))?;
+        let found = if_found(wait(async move { store.head(&staged).await }));
+        Ok(found
+            .map_err(StorageError::io("read", &self.address))?
+            .is_some())
+    }
+
     /// Whether somebody else has written to the address since the plan was made.
     pub(super) fn is_overtaken(&self) -> Result<bool, StorageError> {
         let (tag, id) = version(&self.address)?.unwrap_or_default();
