@@ -1,4 +1,4 @@
-//! Scenarios that follow a table of PostgreSQL, as far as they need no server. `tests/oracles/cdc`
+//! Scenarios that follow a PostgreSQL table, as far as they need no server. `tests/oracles/cdc`
 //! has one.
 
 use crate::support::Space;

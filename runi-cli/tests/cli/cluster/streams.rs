@@ -223,7 +223,7 @@ fn check_stream_metrics(cluster: &Cluster) {
         std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/telemetry.md"))
             .unwrap();
     let names = regex::Regex::new(r"\bruni_stream_[a-z_]+").unwrap();
-    // Only a stream that follows a table of PostgreSQL retains bytes.
+    // Only a stream that follows a PostgreSQL table retains bytes.
     let names = names
         .find_iter(&documented)
         .map(|name| name.as_str())
