@@ -125,7 +125,7 @@ class Etcd(Cluster):
 
     def leader(self):
         endpoints = ",".join(f"{self.scheme}://{address}" for address in self.addresses)
-        command = ["etcdctl", f"--endpoints={endpoints}", *(["--cacert=authority.pem"] if self.credentials else []), "endpoint", "status", "-w", "json"]
+        command = ["etcdctl", f"--endpoints={endpoints}", *(["--cacert=ca.pem"] if self.credentials else []), "endpoint", "status", "-w", "json"]
         output = subprocess.run(command, cwd=self.work, capture_output=True, text=True, env={**os.environ, "ETCDCTL_API": "3"}).stdout
         members = [member["Status"] for member in json.loads(output or "[]")]
         leaders = [number for number, member in enumerate(members) if member.get("leader") == member["header"]["member_id"]]
@@ -142,12 +142,12 @@ class EncryptedEtcd(Etcd):
         if not self.credentials:
             new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "30"]
             server = ["-subj", "/CN=server", "-addext", "subjectAltName=DNS:server.runi,IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
-            for names in (["authority", "-subj", "/CN=authority"], ["server", *server, "-CA", "authority.pem", "-CAkey", "authority.key"]):
+            for names in (["ca", "-subj", "/CN=ca"], ["server", *server, "-CA", "ca.pem", "-CAkey", "ca.key"]):
                 subprocess.run([*new, "-keyout", f"{names[0]}.key", "-out", f"{names[0]}.pem", *names[1:]], cwd=self.work, check=True, capture_output=True)
             self.credentials = [self.work / "credentials.json"]
-            self.credentials[0].write_text(json.dumps({"authority": (self.work / "authority.pem").read_text()}))
+            self.credentials[0].write_text(json.dumps({"ca_certificate": (self.work / "ca.pem").read_text()}))
         peers = {f"peer-{name}": file for name, file in files.items()}
-        return {**files, **peers, "peer-trusted-ca-file": "authority.pem", "peer-client-cert-auth": "true"}
+        return {**files, **peers, "peer-trusted-ca-file": "ca.pem", "peer-client-cert-auth": "true"}
 
 
 def table(*rows):
@@ -246,7 +246,7 @@ def plan(args, stack):
     cluster.run("apply", cwd=workspace)
     print(f"runi apply: {time.perf_counter() - begin:.1f} s", file=sys.stderr)
     login = json.loads(cluster.credentials[0].read_text())
-    context = ssl.create_default_context(cadata=login["authority"])
+    context = ssl.create_default_context(cadata=login["ca_certificate"])
 
     def request(method, path):
         sent = urllib.request.Request(f"https://{cluster.addresses[0]}/v1/runs{path}", method=method, headers={"authorization": f"Bearer {login['token']}"})

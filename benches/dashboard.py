@@ -68,7 +68,7 @@ with tempfile.TemporaryDirectory() as directory:
         subprocess.run([args.history, home / "state", str(args.runs // args.datasets)], check=True)
         member = start()
         login = json.loads((home / "runi/clusters/local.json").read_text())
-        tls = ssl.create_default_context(cadata=login["authority"])
+        tls = ssl.create_default_context(cadata=login["ca_certificate"])
         tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
         connection = http.client.HTTPSConnection(login["addresses"][0], context=tls)
 
@@ -81,7 +81,7 @@ with tempfile.TemporaryDirectory() as directory:
             return (time.perf_counter() - begin) * 1000, text
 
         print(f"the first page after a start: {get('')[0]:.0f} ms")
-        find = lambda place: re.search(r"dataset-(\w+)\.html", get(f"index.html?find={place}")[1])[1]
+        find = lambda location: re.search(r"dataset-(\w+)\.html", get(f"index.html?find={location}")[1])[1]
         output, source = find("out/d40.csv"), find("data/rows.csv")
         pages = {
             "all datasets": "index.html",

@@ -59,8 +59,8 @@ def main():
         ("check of one contract", "one", ["check"], {0}),
     ]
     results = []
-    for title, place, command, wanted in cases:
-        rounds = [measured([runi, *command], arguments.work / place, wanted) for _ in range(arguments.rounds + 1)][1:]
+    for title, location, command, wanted in cases:
+        rounds = [measured([runi, *command], arguments.work / location, wanted) for _ in range(arguments.rounds + 1)][1:]
         cpu, wall, memory = (statistics.median(column) for column in zip(*rounds))
         results.append({"case": title, "command": " ".join(["runi", *command]), "cpu_s": round(cpu, 3), "wall_s": round(wall, 3), "peak_mb": round(memory)})
         print(f"{title:50} {cpu:7.3f} CPU s {wall:7.3f} s {memory:6.0f} MiB")

@@ -1,7 +1,7 @@
 """Reads 5 M rows from PostgreSQL to a CSV file, and loads them into a new table and into an existing one, in turn with psql's `\\copy`. Runi
 also validates them.
 
-Needs `psql`, and an empty database at `--url`, whose password is in `PGPASSWORD`.
+Needs `psql`. It uses the empty database at `--url`, whose password is in `PGPASSWORD`, or else starts a server with Debian's `pg_virtualenv`.
 """
 
 import argparse
@@ -9,6 +9,7 @@ import os
 import shutil
 import statistics
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -52,13 +53,24 @@ Scenario: Load
 COLUMNS = "id bigint, day date not null, at timestamp, shop text, amount numeric(12, 2), paid boolean"
 
 
+def rerun_with_temporary_server():
+    # `pg_virtualenv` logs to stdout, so the results go to a duplicate of it.
+    results = os.dup(sys.stdout.fileno())
+    script = f'"$@" --url "postgres://$PGUSER@localhost:$PGPORT/$PGDATABASE?sslmode=disable" >&{results}'
+    server = ["pg_virtualenv", "-t", "-o", "fsync=off", "-i", "--locale=C.UTF-8"]
+    subprocess.run([*server, "sh", "-c", script, "sh", sys.executable, *sys.argv], stdout=sys.stderr, pass_fds=[results], check=True)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runi", required=True, type=Path)
-    parser.add_argument("--url", required=True)
+    parser.add_argument("--url")
     parser.add_argument("--work", default="benches/work/postgres", type=Path)
     parser.add_argument("--rounds", default=3, type=int)
     args = parser.parse_args()
+    if args.url is None:
+        return rerun_with_temporary_server()
+
     runi, work = args.runi.resolve(), args.work.resolve()
     shutil.rmtree(work, ignore_errors=True)
     files = {"Runi.toml": MANIFEST.format(url=args.url), "contracts/sale.contract": CONTRACT, "features/copy.dsl": FEATURE}

@@ -10,8 +10,6 @@ permissions:
 concurrency:
   group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
-env:
-  CARGO_PROFILE_DEV_DEBUG: "false"
 # `cargo xtask` installs what each check needs; see xtask/src/prerequisites.rs.
 jobs:
   fast:

@@ -5,8 +5,6 @@ on:
   workflow_dispatch:
 permissions:
   contents: read
-env:
-  CARGO_PROFILE_DEV_DEBUG: "false"
 jobs:
   soak:
     strategy:

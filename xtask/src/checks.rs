@@ -6,13 +6,11 @@ use anyhow::{Context, Result};
 use std::process::Command;
 use std::{env, fs, thread};
 
-const FULL_FEATURES: &str = "--features=runi-cli/full";
-
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Tier {
     /// Every commit, with the default features.
     Fast,
-    /// Every night, with the feature `full`.
+    /// Every night, with all features.
     Full,
     /// Like `Full`, with many more random cases.
     Soak { seed: u64 },
@@ -37,7 +35,6 @@ const BUILT_IN: &[(&str, &str, CheckFn)] = &[
     ("docs", "rustdoc warnings", docs),
     ("dependencies", "licenses and advisories", dependencies),
     ("features", "each Cargo feature alone", features),
-    ("kafka-tls", "the Kafka tests with OpenSSL", kafka_tls),
     ("fuzz", "each fuzz target", fuzz),
 ];
 
@@ -97,7 +94,7 @@ pub(crate) fn cargo(project: &Project, tier: Tier, line: &str) -> Command {
     let features = if tier == Tier::Fast {
         ""
     } else {
-        FULL_FEATURES
+        "--all-features"
     };
     project.command(&format!("{own} --locked {features} {forwarded}"))
 }
@@ -167,11 +164,6 @@ fn features(project: &Project, _: &Options) -> Result<()> {
             .run()?;
     }
     Ok(())
-}
-
-fn kafka_tls(project: &Project, _: &Options) -> Result<()> {
-    let line = "cargo test --workspace --tests --features=runi-cli/kafka-tls -- kafka";
-    cargo(project, Tier::Full, line).run()
 }
 
 fn fuzz(project: &Project, options: &Options) -> Result<()> {

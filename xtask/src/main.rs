@@ -2,6 +2,7 @@
 
 #![allow(clippy::print_stderr)]
 
+mod bench;
 mod checks;
 mod oracles;
 mod prerequisites;
@@ -35,6 +36,8 @@ enum Task {
         #[arg(long)]
         seed: Option<u64>,
     },
+    /// Run benchmarks beside other tools, and record the results
+    Bench(bench::BenchArgs),
     /// Install the system packages that the checks need, using sudo
     Setup(Selection),
     /// List all checks
@@ -45,7 +48,7 @@ enum Task {
 struct Selection {
     /// Checks or integration test areas; see `cargo xtask list`
     checks: Vec<String>,
-    /// Build with the feature `full`, and default to all checks
+    /// Build with all features, and default to all checks
     #[arg(long)]
     full: bool,
 }
@@ -78,6 +81,7 @@ fn main() -> Result<()> {
             };
             run(&project, &checks, &options)
         }
+        Task::Bench(args) => bench::run(&project, &args),
         Task::Setup(selection) => {
             let checks = Check::select(&project, &selection.checks, selection.tier())?;
             prerequisites::install(&project, &checks)

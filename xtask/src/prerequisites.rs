@@ -29,7 +29,7 @@ const SYSTEM_PACKAGES: &[(&str, &str, &str)] = &[
     ("node", "nodejs", "test"),
     ("npm", "npm", NODE_CHECKS),
     ("openssl", "openssl", "*"),
-    ("perl", "perl", "features kafka-tls"),
+    ("perl", "perl", "*"),
     ("pip3", "python3-pip", "*"),
     ("prometheus", "prometheus", "telemetry"),
     (

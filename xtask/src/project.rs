@@ -13,7 +13,7 @@ pub(crate) struct Project {
     pub(crate) tools: PathBuf,
     /// The Cargo features of `runi-cli`.
     pub(crate) features: Vec<String>,
-    target: PathBuf,
+    pub(crate) target: PathBuf,
     search_path: OsString,
 }
 
